@@ -1,7 +1,6 @@
 # Go and make are all that is needed.
 
 GO       ?= go
-FUZZTIME ?= 10s
 MODULES  := . test/jepsen-lite tools
 PROTOS   := wire/code.proto wire/log.proto wire/client.proto wire/peer.proto wire/cell.proto wire/gateway.proto
 VERSION  ?=
@@ -16,21 +15,21 @@ FEWER_GCS = -toolexec 'env GOGC=400'
 
 .DEFAULT_GOAL := help
 
-# Tests are in three tiers: make test, make check and make soak. A folder of tests defines its targets in a file suite.mk.
-# Each target is in CHECK, or is a part of a suite in test/soak.mk.
+# Tests are in four tiers: make test, check, soak and extended. A folder of tests defines its targets in a file suite.mk.
+# Each target is in CHECK, or in a list of test/soak.mk.
 CHECK      := test-all race
 BENCHMARKS :=
 
-EVERYDAY = build demo jepsen example-workers example-chat example-game test check soak fmt lint generate jsclient bench release help-more
+EVERYDAY = build demo jepsen example-workers example-chat example-game test check search soak extended fmt lint generate jsclient bench release help-more
 
 .PHONY: help
 help:
 	@awk -f test/help.awk -v only='$(EVERYDAY)' $(MAKEFILE_LIST)
 
 .PHONY: help-more
-help-more: ## list the other targets: suites, their parts, and benchmarks
+help-more: ## list the other targets: the parts of each tier, and benchmarks
 	@awk -f test/help.awk -v except='$(EVERYDAY)' \
-	  -v check='$(CHECK)' -v soak='$(SOAK)' -v long='$(LONG_RUNS)' -v benchmarks='$(BENCHMARKS)' $(MAKEFILE_LIST)
+	  -v check='$(CHECK)' -v soak='$(SOAK)' -v extended='$(EXTENDED)' -v benchmarks='$(BENCHMARKS)' $(MAKEFILE_LIST)
 
 .PHONY: build
 build: ## build bin/baton
@@ -73,7 +72,7 @@ chat-page: sdk
 GOTEST = $(GO) test $(FEWER_GCS) -vet=off -timeout 20m
 
 # Packages are tested in the order in which they are named: those that take longest come first.
-LONGEST = ./test/sim ./server ./cluster ./cli ./store
+LONGEST = ./server ./cluster ./cli ./store
 # Tests with real nodes wait for much of their time, so it takes three packages to keep two processors busy.
 PACKAGES_AT_ONCE ?= 3
 
@@ -96,7 +95,7 @@ test: ## while you work: the quick Go tests; two minutes
 .PHONY: test-all
 test-all: GOTEST += -p $(PACKAGES_AT_ONCE)
 test-all: test ## make test, and then the Go packages that start nodes
-	$(GOTEST) -short $(filter-out $(SKIPPED_PACKAGES),$(filter $(NODE_PACKAGES),$(LONGEST)) $(NODE_PACKAGES))
+	$(GOTEST) -short $(filter-out ./test/sim,$(filter $(NODE_PACKAGES),$(LONGEST)) $(NODE_PACKAGES))
 	cd test/jepsen-lite && $(GOTEST) -short ./...
 
 .PHONY: race
@@ -106,28 +105,24 @@ race: ## the worker, the client and their connections under the race detector
 
 # These suites often leave a processor idle. They run one at a time.
 WAITING = test-python-quick test-sdk check-web test-all race
-# These, and the package of the simulation, have no deadlines in real time. They run beside WAITING at a low priority.
+# These have no deadlines in real time. They run beside WAITING at a low priority.
 COMPUTING = vet fmt-check $(LINT) check-sim
 
-# With -o, make does not build again what an earlier step has built; test-sdk builds the SDK.
+# run_parts runs targets one after another, and prints a table of their results and times.
+run_parts = MAKE='$(MAKE)' test/parts.sh $(foreach part,$(1),'$(part) $($(part).needs)')
+
 .PHONY: check
 check: generate-check ## before a change lands: also real nodes, simulations, races and the SDKs
-	$(MAKE) --no-print-directory -j2 build python-tools-if-possible
+	$(MAKE) --no-print-directory -j2 build sdk python-tools-if-possible
 	$(MAKE) --no-print-directory -j2 check-waiting check-computing
-	$(MAKE) --no-print-directory -o build -o sdk $(filter-out $(WAITING) $(COMPUTING),$(CHECK))
+	@+$(call run_parts,$(filter-out $(WAITING) $(COMPUTING),$(CHECK)))
 
 .PHONY: check-waiting check-computing
 check-waiting:
-	@set -e; for suite in $(WAITING); do \
-	  start=$$(date +%s); \
-	  $(MAKE) -o build $$suite SKIPPED_PACKAGES=./test/sim; \
-	  echo "== $$suite took $$(($$(date +%s) - start)) s"; \
-	done
+	@+$(call run_parts,$(WAITING))
 
-# The time limit of a test also runs while the test yields the processors to WAITING.
 check-computing:
-	nice $(MAKE) $(COMPUTING)
-	nice $(GOTEST) -timeout 1h -short ./test/sim
+	@+nice env $(call run_parts,$(COMPUTING))
 
 # Other parts of make soak run all tests of these packages.
 SOAKED_APART = ./test/sim ./test/explore% ./test/matrix ./test/deploy ./test/paths ./test/tutorials
@@ -181,21 +176,15 @@ generate-check: generate ## fail if the committed protobuf code is not what gene
 	git diff --exit-code -- internal/wire
 
 .PHONY: sdk
-sdk: ## build the TypeScript SDK, if Node.js 20 or later is installed
+sdk: sdk/typescript/dist/client.js ## build the TypeScript SDK, if Node.js 20 or later is installed
+
+.DELETE_ON_ERROR:
+sdk/typescript/dist/client.js: sdk/typescript/package.json sdk/typescript/tsconfig.json $(shell find sdk/typescript/src)
 	@if node -e 'process.exit(process.versions.node.split(".")[0] < 20 ? 1 : 0)' 2>/dev/null; \
 	then cd sdk/typescript && npm install --prefer-offline --no-fund --no-audit --loglevel=error && npm run --silent build; fi
 
 .PHONY: jsclient
 jsclient: sdk ## write /baton.js again, after a change of the client in sdk/typescript
 	cd sdk/typescript && npm run --silent minify -- --outfile=../../gateway/web/jsclient/baton.mjs
-
-.PHONY: fuzz-smoke
-fuzz-smoke: ## run every fuzz target for FUZZTIME=10s
-	@set -e; for f in $$(grep -rl --include='*_test.go' '^func Fuzz' . | sort); do \
-	  d=$$(dirname $$f); \
-	  for t in $$(sed -n 's/^func \(Fuzz[A-Za-z0-9_]*\)(.*/\1/p' $$f); do \
-	    echo "== $$d $$t"; (cd $$d && $(GOTEST) -run '^$$' -fuzz "^$$t\$$" -fuzztime $(FUZZTIME) .); \
-	  done; \
-	done
 
 include test/soak.mk $(wildcard sdk/*/suite.mk test/*/suite.mk)

@@ -1,6 +1,6 @@
 # Prints the targets of the makefiles that have a comment after "##".
 # With the variable "only", it prints the targets in that list, in its order. Otherwise it prints those that are not in
-# "except", by group: the variables check, soak, long and benchmarks list the targets of their groups.
+# "except", by group: the variables check, soak, extended and benchmarks list the targets of their groups.
 
 function assign(targets, g,    names, i, n) {
 	n = split(targets, names, " ")
@@ -9,20 +9,19 @@ function assign(targets, g,    names, i, n) {
 
 BEGIN {
 	FS = ":.*## "
-	groups = split("Parts of make check|Suites of make soak|Parts of these suites|Long runs|Benchmarks and measurements|Other targets", title, "|")
+	groups = split("Parts of make check|Parts of make soak|Parts of make extended|Benchmarks and measurements|Other targets", title, "|")
 	assign(check, 1)
 	assign(soak, 2)
-	assign(long, 4)
-	assign(benchmarks, 5)
+	assign(extended, 3)
+	assign(benchmarks, 4)
 	assign(except, 0)
 }
 
 /^[a-z-]+:.*## / {
 	line[$1] = sprintf("  %-20s %s\n", $1, $2)
 	if ($1 in group) g = group[$1]
-	else if ($1 ~ /^bench/) g = 5
-	else if (FILENAME ~ /suite\.mk$/ || $1 ~ /^(test|fuzz)-/) g = 3
-	else g = 6
+	else if ($1 ~ /^bench/) g = 4
+	else g = 5
 	text[g] = text[g] line[$1]
 }
 

@@ -40,7 +40,7 @@ jobs:
           cache-dependency-path: '**/go.sum'
       - run: make lint
 
-  # Each suite of make soak, and each long run, is a job of its own. All jobs of a run check out the same commit.
+  # make soak, a long search and each part of make extended are jobs of their own. All jobs of a run check out the same commit.
   soak-suites:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
     runs-on: ubuntu-24.04
@@ -55,7 +55,7 @@ jobs:
   soak:
     needs: soak-suites
     runs-on: ubuntu-24.04
-    timeout-minutes: 240
+    timeout-minutes: 360
     strategy:
       fail-fast: false
       matrix:
@@ -71,4 +71,4 @@ jobs:
       - uses: actions/setup-node@v5
         with:
           node-version: 22
-      - run: make soak SOAK=${{ matrix.suite }} SLOWDOWN=3 # a new runner first installs and compiles everything
+      - run: make ${{ matrix.suite }} MINUTES=${{ matrix.suite == 'search' && 240 || 20 }}

@@ -26,10 +26,3 @@ test-python-quick: build ## the quick tests of the Python package, which start n
 .PHONY: test-python-streams
 test-python-streams: build sdk python-tools ## make test-sdk-streams, with handlers in Python
 	cd sdk/typescript && BATON_PYTHON="$(CURDIR)/bin/python-env/bin/python" PYTHONPATH="$(CURDIR)/sdk/python/src" node --test-reporter=spec test/e2e-streams.js
-
-LANGGRAPH_PYTHON = BATON_BIN="$(CURDIR)/bin/baton" PYTHONPATH=sdk/python/src bin/python-env/bin/python
-
-.PHONY: test-langgraph-long
-test-langgraph-long: build python-tools ## many such agents, with new seeds; then they must fail without each of the adapter's main fixes
-	BATON_SEED=$${BATON_SEED:-$$(date +%s)} $(LANGGRAPH_PYTHON) sdk/python/tests/graphs/differential.py 1000
-	$(LANGGRAPH_PYTHON) sdk/python/tests/graphs/faults.py

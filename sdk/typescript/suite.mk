@@ -1,28 +1,27 @@
 CHECK += test-sdk
 
 .PHONY: test-sdk
-test-sdk: build ## the TypeScript SDK and its examples, also from its package against three nodes; installs what it needs
+test-sdk: build ## the TypeScript SDK, also from its package against three nodes; installs what it needs
 	@if node -e 'process.exit(process.versions.node.split(".")[0] < 20 ? 1 : 0)' 2>/dev/null; \
 	then sdk/typescript/test/run.sh; \
 	else echo 'SKIPPED: the tests of the TypeScript SDK, which need Node.js 20 or later'; fi
 
 .PHONY: test-sdk-slow
-test-sdk-slow: build sdk ## the scenarios of the test kits on real nodes, workflows through kills, and long random histories of games
-	cd sdk/typescript && BATON_BIN="$(CURDIR)/bin/baton" BATON_SLOW=1 node --test --test-concurrency=1 --test-reporter=spec \
+test-sdk-slow: export BATON_BIN = $(CURDIR)/bin/baton
+test-sdk-slow: build chat-page ## the examples, the scenarios of the test kits on real nodes, workflows through kills, and random histories of games
+	cd examples/chat && npm test
+	cd examples/game && npm install --prefer-offline --no-fund --no-audit --loglevel=error && npm test
+	cd sdk/typescript && BATON_SLOW=1 node --test --test-concurrency=1 --test-reporter=spec \
 	  test/e2e-scenarios.js test/e2e-workflows.js test/e2e-memory.js
 
 .PHONY: test-sdk-streams
 test-sdk-streams: build sdk ## streams between pages and TypeScript handlers on real nodes, through moves, deploys, kills and a handoff between cells
 	cd sdk/typescript && node --test-reporter=spec test/e2e-streams.js
 
-.PHONY: test-page-histories
-test-page-histories: build sdk ## many random histories of a page on real nodes, with new seeds and restarts; then each must fail without one of the client's fixes
-	cd sdk/typescript && BATON_LONG=10 node --test-reporter=spec test/page-histories.js
-
-.PHONY: test-ai-differential
-test-ai-differential: build sdk ## many random conversations with and without Baton, with new seeds; then one must fail without each of the chat's fixes
-	cd sdk/typescript && BATON_LONG=5 node --test-reporter=spec test/ai-differential.js
-
-.PHONY: test-yjs-scripts
-test-yjs-scripts: build sdk ## many random scripts on plain Yjs and on Baton with crashes, with new seeds; then they must fail without each of the adapter's fixes
-	cd sdk/typescript && BATON_BIN="$(CURDIR)/bin/baton" BATON_LONG=100 node --test-reporter=spec test/yjs-scripts.test.js
+.PHONY: mutants-sdk
+mutants-sdk: export BATON_BIN = $(CURDIR)/bin/baton
+mutants-sdk: build sdk python-tools ## the random tests of pages, the AI SDK, Yjs and LangGraph must fail without each main fix
+	cd sdk/typescript && BATON_MUTANTS=1 node --test-reporter=spec --test-name-pattern='a history fails if' test/page-histories.js
+	cd sdk/typescript && BATON_FAULT=. node --test-reporter=spec test/ai-differential.js
+	cd sdk/typescript && BATON_MUTANTS=1 node --test-reporter=spec --test-name-pattern='a script fails if' test/yjs-scripts.test.js
+	PYTHONPATH=sdk/python/src bin/python-env/bin/python sdk/python/tests/graphs/faults.py

@@ -10,7 +10,6 @@ import (
 	"path/filepath"
 	"regexp"
 	"slices"
-	"strconv"
 	"strings"
 	"testing"
 
@@ -26,7 +25,7 @@ type makefiles struct {
 }
 
 var (
-	makeList = regexp.MustCompile(`(?m)^([A-Z_]+|[a-z-]+\.minutes) *[:+]?= *(.*)$`)
+	makeList = regexp.MustCompile(`(?m)^([A-Z_]+) *[:+]?= *(.*)$`)
 	makeRule = regexp.MustCompile(`(?m)^([a-z-]+):([^#\n]*)(## .*)?\n((?:\t.*\n)*)`)
 	makeCall = regexp.MustCompile(`\$\(MAKE\)(.*)`)
 )
@@ -85,15 +84,15 @@ func (m makefiles) isBenchmark(target string) bool {
 
 var skippedWithout = regexp.MustCompile(`Getenv\("(BATON_\w+)"\) == "".*\{\s+\w+\.Skip`)
 
-// TestEachSuiteHasATier: make check or make soak runs each suite. That includes the tests that skip themselves without
-// a variable, and the folders of test that "go test ./..." does not run.
+// TestEachSuiteHasATier: make check, soak or extended runs each suite. That includes the tests that skip themselves
+// without a variable, and the folders of test that "go test ./..." does not run.
 func TestEachSuiteHasATier(t *testing.T) {
 	t.Chdir(root)
 	m := readMakefiles(t)
-	run := m.reach(slices.Concat(m.lists["CHECK"], m.lists["SOAK"], m.lists["LONG_RUNS"]))
+	run := m.reach(slices.Concat(m.lists["CHECK"], m.lists["SOAK"], m.lists["EXTENDED"]))
 	for target, path := range m.suites {
 		if run[target] == "" && !m.isBenchmark(target) {
-			t.Errorf("%s: the suite %s is in no tier; add it to CHECK, or to a suite in test/soak.mk", path, target)
+			t.Errorf("%s: the suite %s is in no tier; add it to CHECK, or to a list in test/soak.mk", path, target)
 		}
 	}
 
@@ -104,7 +103,7 @@ func TestEachSuiteHasATier(t *testing.T) {
 	eachTestFile(t, func(path string, source []byte) {
 		for _, gate := range skippedWithout.FindAllSubmatch(source, -1) {
 			if !strings.Contains(recipes, string(gate[1])+"=") {
-				t.Errorf("%s: a test is in no tier, because no suite of CHECK or SOAK sets %s", path, gate[1])
+				t.Errorf("%s: a test is in no tier, because no suite sets %s", path, gate[1])
 			}
 		}
 	})
@@ -116,23 +115,6 @@ func TestEachSuiteHasATier(t *testing.T) {
 		if folder.IsDir() && !isPackageOfMainModule(dir) && !exists(filepath.Join(dir, "suite.mk")) {
 			t.Errorf("%s is in no tier; give it a suite.mk with a target", dir)
 		}
-	}
-}
-
-func TestSoakFitsItsTime(t *testing.T) {
-	const minutesMax = 150
-	t.Chdir(root)
-	m := readMakefiles(t)
-	total := 0
-	for _, suite := range m.lists["SOAK"] {
-		minutes, err := strconv.Atoi(strings.Join(m.lists[suite+".minutes"], " "))
-		if err != nil || minutes <= 0 {
-			t.Errorf("the suite %s has no time limit; set %[1]s.minutes in test/soak.mk", suite)
-		}
-		total += minutes
-	}
-	if total > minutesMax {
-		t.Errorf("the time limits of make soak add up to %d minutes, want at most %d", total, minutesMax)
 	}
 }
 

@@ -1,6 +1,6 @@
 // Random conversations run on the AI SDK alone, and on real nodes with crashes, cut responses and reloads. Their messages must be equal.
-// BATON_SEED repeats one. BATON_LONG=N runs N rounds with new seeds, and then takes fixes out of the SDK. BATON_FAULT=REGEXP
-// takes out only some. BATON_BIN replaces bin/baton.
+// BATON_SEED repeats one. BATON_SEARCH=N runs longer ones from the seed N on. BATON_FAULT=REGEXP takes the matching fixes
+// out of the SDK. BATON_BIN replaces bin/baton.
 import assert from 'node:assert/strict'
 import { setMaxListeners } from 'node:events'
 import { after, before, test } from 'node:test'
@@ -10,7 +10,7 @@ import { drawActions } from './ai/script.js'
 import { BatonSide, PlainSide } from './ai/sides.js'
 import { World } from './histories/world.js'
 
-const { BATON_SEED, BATON_LONG, BATON_FAULT } = process.env
+const { BATON_SEED, BATON_SEARCH, BATON_FAULT } = process.env
 const seedsFrom = (first, count) => Array.from({ length: count }, (_, i) => first + i)
 const world = new World()
 let types = 0
@@ -111,21 +111,18 @@ async function runAll(sdk, seeds, { length, patienceMs, endsEarly }) {
 }
 
 test('a chat has the messages that it has without Baton', { skip: Boolean(BATON_FAULT) }, async t => {
-  const firstSeed = BATON_LONG ? Math.floor(Math.random() * 1e9) : 1
-  for (let round = 0; round < (BATON_LONG && !BATON_SEED ? Number(BATON_LONG) : 1); round++) {
-    const seeds = BATON_SEED ? [Number(BATON_SEED)] : seedsFrom(firstSeed + 8 * round, BATON_LONG ? 8 : 4)
-    const { reports, faultCount } = await runAll(await loadSDK(), seeds, {
-      length: BATON_LONG ? 10 : 3,
-      patienceMs: 120_000,
-    })
-    assert.ok(reports.length === 0, reports.join('\n\n'))
-    t.diagnostic(`seeds from ${seeds[0]}: ${faultCount} faults`)
-  }
+  const seeds = BATON_SEED ? [Number(BATON_SEED)] : seedsFrom(Number(BATON_SEARCH ?? 1), BATON_SEARCH ? 8 : 4)
+  const { reports, faultCount } = await runAll(await loadSDK(), seeds, {
+    length: BATON_SEARCH ? 10 : 3,
+    patienceMs: 120_000,
+  })
+  assert.ok(reports.length === 0, reports.join('\n\n'))
+  t.diagnostic(`injected ${faultCount} faults`)
 })
 
 test('the faults fit the SDK', () => Object.keys(faults).forEach(sourceWith))
 
-test('a conversation fails if', { skip: !BATON_FAULT && (!BATON_LONG || Boolean(BATON_SEED)) }, async t => {
+test('a conversation fails if', { skip: !BATON_FAULT }, async t => {
   for (const name of Object.keys(faults).filter(name => new RegExp(BATON_FAULT).test(name))) {
     await t.test(name, async t => {
       const sdk = await loadSDK(name)

@@ -1,5 +1,5 @@
-// Random histories of a page against real nodes. BATON_SEED repeats one history. BATON_LONG=N runs N rounds of longer histories with
-// new seeds and restarts of nodes, and then takes fixes out of the client. BATON_BIN replaces bin/baton.
+// Random histories of a page against real nodes. BATON_SEED repeats one history. BATON_SEARCH=N runs longer histories from the
+// seed N on, with restarts of nodes. BATON_MUTANTS=1 takes fixes out of the client. BATON_BIN replaces bin/baton.
 import assert from 'node:assert/strict'
 import { after, before, test } from 'node:test'
 import { connect } from 'baton-sdk/client'
@@ -9,7 +9,7 @@ import { faults, sourceWith } from './histories/faults.js'
 import { History, ListenerBug } from './histories/history.js'
 import { sockets, World } from './histories/world.js'
 
-const { BATON_SEED, BATON_LONG } = process.env
+const { BATON_SEED, BATON_SEARCH, BATON_MUTANTS } = process.env
 const world = new World()
 const open = { open: true }
 const range = (first, count) => Array.from({ length: count }, (_, i) => first + i)
@@ -25,13 +25,19 @@ globalThis.queueMicrotask = task =>
     }
   })
 
+const faultSteps = ['cut', 'move', 'deploy', 'restart', 'failCredentials']
+let faultCount = 0 // of the histories that have passed
+
 /** Runs histories at the same time, each in its own room, and returns the reports of those that fail. */
 async function runHistories(connect, seeds, options) {
   const reports = await Promise.all(
     seeds.map(seed => {
       const history = new History(world, connect, { seed, length: 25, patienceMs: 60_000, ...options })
       return history.run().then(
-        () => [],
+        () => {
+          faultCount += history.steps.filter(step => faultSteps.includes(step)).length
+          return []
+        },
         error => `BATON_SEED=${seed}: ${error.stack}\nafter ${history.steps.join(' ')}`,
       )
     }),
@@ -42,14 +48,12 @@ async function runHistories(connect, seeds, options) {
 before(() => world.start())
 after(() => world.stop())
 
-test('a page follows the model', async () => {
-  const firstSeed = BATON_LONG ? Math.floor(Math.random() * 1e9) : 1
-  const options = BATON_LONG ? { length: 80, restarts: true } : {}
-  for (let round = 0; round < (BATON_LONG && !BATON_SEED ? Number(BATON_LONG) : 1); round++) {
-    const seeds = BATON_SEED ? [Number(BATON_SEED)] : range(firstSeed + 8 * round, 8)
-    const reports = await runHistories(connect, seeds, options)
-    assert.ok(reports.length === 0, reports.join('\n\n'))
-  }
+test('a page follows the model', async t => {
+  const options = BATON_SEARCH ? { length: 80, restarts: true } : {}
+  const seeds = BATON_SEED ? [Number(BATON_SEED)] : range(Number(BATON_SEARCH ?? 1), 8)
+  const reports = await runHistories(connect, seeds, options)
+  assert.ok(reports.length === 0, reports.join('\n\n'))
+  t.diagnostic(`injected ${faultCount} faults`)
 })
 
 test('a renewal loses no call, no push and no message of a stream, and presence stays', async t => {
@@ -262,7 +266,7 @@ test('six users race for two seats, by WebSocket and HTTP, through a failover', 
 
 test('the faults fit the client', () => Object.keys(faults).forEach(sourceWith))
 
-test('a history fails if', { skip: !BATON_LONG || Boolean(BATON_SEED), concurrency: 3 }, t =>
+test('a history fails if', { skip: !BATON_MUTANTS, concurrency: 3 }, t =>
   Promise.all(
     Object.keys(faults).map(name =>
       t.test(name, async t => {

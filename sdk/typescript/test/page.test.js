@@ -653,7 +653,7 @@ test('a node that is alone after a restore does not make a page forget the other
   assert.deepEqual(await hostsAfterCrash(restored), new Set('c'))
 })
 
-test('a node that does not accept gets a rival, and is hung up on', async () => {
+test('if a node does not accept, the client dials the next one and hangs up', async () => {
   net.silent.add('a')
   for (let i = 0; i < 10; i++) {
     const began = clock,

@@ -1,8 +1,7 @@
 // The differential test of the Yjs adapter: random scripts run on plain Y.Docs, and on Baton with crashes and reloads.
-// BATON_SEED repeats one script. BATON_LONG=N runs N longer scripts with new seeds, and then takes fixes out of the adapter.
+// BATON_SEED repeats one script. BATON_SEARCH=N runs the script with the seed N. BATON_MUTANTS=1 takes fixes out of the adapter.
 import assert from 'node:assert/strict'
 import { execFile } from 'node:child_process'
-import { randomInt } from 'node:crypto'
 import { readFileSync, rmSync } from 'node:fs'
 import { test } from 'node:test'
 import { compare } from './yjs-scripts/comparison.js'
@@ -10,17 +9,14 @@ import { copyWith, faults, sourceWith } from './yjs-scripts/faults.js'
 import { differences } from './yjs-scripts/plain.js'
 import { makeScript } from './yjs-scripts/script.js'
 
-const { BATON_BIN, BATON_SEED, BATON_LONG, PATH } = process.env
+const { BATON_BIN, BATON_SEED, BATON_SEARCH, BATON_MUTANTS, PATH } = process.env
 const seedsFrom = (first, count) => Array.from({ length: count }, (_, i) => first + i)
 const run = seed => compare(makeScript(seed, seed < 1000 ? 40 : 120))
 
-test('Baton does what plain Yjs does', async () => {
-  const seeds =
-    BATON_SEED?.split(',').map(Number) ??
-    (BATON_LONG ? seedsFrom(randomInt(1000, 1e9), Number(BATON_LONG)) : seedsFrom(1, 4))
-  for (const [i, seed] of seeds.entries()) {
-    if (BATON_LONG) console.log(`script ${i + 1} of ${seeds.length}: BATON_SEED=${seed}`)
-    await run(seed)
+test('Baton does what plain Yjs does', async t => {
+  for (const seed of (BATON_SEED ?? BATON_SEARCH)?.split(',').map(Number) ?? seedsFrom(1, 4)) {
+    const { faults } = await run(seed)
+    t.diagnostic(`injected ${Object.values(faults).reduce((sum, count) => sum + count)} faults`)
   }
 })
 
@@ -42,7 +38,7 @@ test(
   },
 )
 
-test('a script fails if', { skip: !BATON_LONG || Boolean(BATON_SEED), concurrency: 2 }, t =>
+test('a script fails if', { skip: !BATON_MUTANTS, concurrency: 2 }, t =>
   Promise.all(
     Object.keys(faults).map(name =>
       t.test(name, async t => {
