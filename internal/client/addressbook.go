@@ -33,7 +33,7 @@ type addressBook struct {
 	nodes  []*wire.NodeInfo
 	listed time.Duration // when a node last listed the cluster's nodes; 0: none has
 	rtt    time.Duration // the latest round trip to any node, 0: not known
-	next   int           // where the next pick starts
+	next   int           // where the next lookup starts
 	direct bool          // a node has responded at its own address
 }
 
@@ -180,7 +180,10 @@ func (b *addressBook) hasOthers(some []string, seeds bool) bool {
 // node, then a healthy configured address, which may be a load balancer's,
 // then an unconfirmed address; fresh is true in these cases.
 // Otherwise it returns any address, if possible not from avoid.
-func (b *addressBook) pick(now time.Duration, avoid ...string) (addr string, fresh bool) {
+//
+// turn is the place of one lookup in the round, and is 0 before its first pick. With
+// a shared place, sessions that retry in step would each get the same node every time.
+func (b *addressBook) pick(turn *int, now time.Duration, avoid ...string) (addr string, fresh bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	all := b.addrs()
@@ -191,14 +194,14 @@ func (b *addressBook) pick(now time.Duration, avoid ...string) (addr string, fre
 			first = append(first, nodeAddr(n))
 		}
 	}
-	return b.pickOf(first, all, now, avoid...)
+	return b.pickOf(turn, first, all, now, avoid...)
 }
 
 // pickSeed is pick among the configured addresses only.
-func (b *addressBook) pickSeed(now time.Duration, avoid string) string {
+func (b *addressBook) pickSeed(turn *int, now time.Duration, avoid string) string {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	addr, _ := b.pickOf(b.seeds, b.seeds, now, avoid)
+	addr, _ := b.pickOf(turn, b.seeds, b.seeds, now, avoid)
 	return addr
 }
 
@@ -244,17 +247,22 @@ func (b *addressBook) addrs() []string {
 
 // pickOf is pick with the given candidates, of which first are preferred. QUIC comes
 // before URLs. b.mu is held.
-func (b *addressBook) pickOf(first, all []string, now time.Duration, avoid ...string) (addr string, fresh bool) {
+func (b *addressBook) pickOf(turn *int, first, all []string, now time.Duration, avoid ...string) (addr string, fresh bool) {
 	if len(all) == 0 {
 		return "", false
 	}
 	b.next++
+	if *turn == 0 {
+		*turn = b.next
+	} else {
+		*turn++
+	}
 	for _, try := range []struct {
 		of    []string
 		worst health
 	}{{withoutURLs(first), healthy}, {withoutURLs(all), healthy}, {all, healthy}, {all, unconfirmed}, {all, suspected}} {
 		for i := range try.of {
-			a := try.of[(b.next+i)%len(try.of)]
+			a := try.of[(*turn+i)%len(try.of)]
 			// A URL may lead to another node next time, and be the only way that works.
 			isAvoided := slices.Contains(avoid, a) && (try.worst == healthy || !rpcnet.IsURL(a))
 			if b.health.get(a, now) <= try.worst && !isAvoided {
@@ -262,5 +270,5 @@ func (b *addressBook) pickOf(first, all []string, now time.Duration, avoid ...st
 			}
 		}
 	}
-	return all[b.next%len(all)], false
+	return all[*turn%len(all)], false
 }

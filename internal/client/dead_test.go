@@ -139,14 +139,14 @@ func TestReplacedNodesAreForgotten(t *testing.T) {
 	b.health.suspect("a:1", listAge)
 	b.setNodes(2+listAge, 0, testNode("c"), []*wire.NodeInfo{testNode("c"), testNode("d")})
 	for range 8 {
-		if a, fresh := b.pick(listAge); !fresh || a != "c:1" && a != "d:1" {
+		if a, fresh := b.pick(new(int), listAge); !fresh || a != "c:1" && a != "d:1" {
 			t.Errorf("picked %s, fresh %v", a, fresh)
 		}
 	}
 	// The configured address is left where no node answers.
 	b.health.suspect("c:1", time.Hour)
 	b.health.suspect("d:1", time.Hour)
-	if a, fresh := b.pick(2 * listAge); !fresh || a != "a:1" {
+	if a, fresh := b.pick(new(int), 2*listAge); !fresh || a != "a:1" {
 		t.Errorf("picked %s, fresh %v", a, fresh)
 	}
 }

@@ -51,3 +51,19 @@ func TestHellosBackOff(t *testing.T) {
 		t.Errorf("a Hello is due for the healthy address %s", addr)
 	}
 }
+
+func TestLookupsInStepEachTryAllNodes(t *testing.T) {
+	addrs := []string{"a:1", "b:1", "c:1"}
+	book := newAddressBook(addrs, 0)
+	turns, tried := make([]int, len(addrs)), make([][]string, len(addrs))
+	for range addrs {
+		for i := range turns {
+			tried[i] = append(tried[i], book.pickSeed(&turns[i], 0, ""))
+		}
+	}
+	for _, list := range tried {
+		if !slices.Equal(slices.Sorted(slices.Values(list)), addrs) {
+			t.Errorf("a lookup has tried %v", list)
+		}
+	}
+}

@@ -31,6 +31,7 @@ type lookup struct {
 	callAt  time.Duration  // replaces nextAt when a call arrives; see scheduleLookup
 	round   int            // failures so far
 	expired int            // the failures among them in which a node did not respond in time
+	turn    int            // see addressBook.pick
 	hops    int            // redirects followed since the last failure
 	hint    *wire.NodeInfo // the probable owner, usually from the last redirect
 	via     string         // the node that sent that redirect
@@ -155,7 +156,7 @@ func (m *sessionMachine) chooseNode(now time.Duration) (addr string, relay bool,
 		if l.instead != "" {
 			l.via, l.instead = l.instead, ""
 		} else if owner == "" || l.via == "" {
-			l.via = m.book.pickSeed(now, l.avoid)
+			l.via = m.book.pickSeed(&l.turn, now, l.avoid)
 		}
 		// An OpenReq cannot be relayed.
 		return l.via, m.cfg.open == nil || m.state.wasAttached() || owner != "", l.hint.GetId()
@@ -185,9 +186,9 @@ func (m *sessionMachine) chooseNode(now time.Duration) (addr string, relay bool,
 	if m.standby.standing() {
 		standing = nodeAddr(m.standby.successor)
 	}
-	addr, fresh := m.book.pick(now, l.avoid, standing)
+	addr, fresh := m.book.pick(&l.turn, now, l.avoid, standing)
 	if !fresh && standing != "" {
-		addr, _ = m.book.pick(now, l.avoid) // the standby's node is alive, and the others may not be
+		addr, _ = m.book.pick(&l.turn, now, l.avoid) // the standby's node is alive, and the others may not be
 	}
 	return addr, false, ""
 }
@@ -278,7 +279,7 @@ func (m *sessionMachine) failUnanswered(now time.Duration, err error) {
 		m.failAttempt(now, err, 0, m.mayRelay(now, r.addr))
 		return
 	}
-	_, others := m.book.pick(now, r.addr, l.avoid)
+	_, others := m.book.pick(&l.turn, now, r.addr, l.avoid)
 	m.failAttempt(now, err, 0, others && l.round < 8)
 }
 

@@ -514,7 +514,7 @@ func TestBook(t *testing.T) {
 	b.learn(testNode("a"), testNode("b"), &wire.NodeInfo{Id: "no address"})
 	seen := map[string]int{}
 	for range 9 {
-		a, fresh := b.pick(0)
+		a, fresh := b.pick(new(int), 0)
 		if !fresh {
 			t.Fatal("nothing is suspected yet")
 		}
@@ -526,11 +526,11 @@ func TestBook(t *testing.T) {
 	b.health.suspect("a:1", 10)
 	b.health.suspect("lb:1", 10)
 	for range 5 {
-		if a, _ := b.pick(9); a != "b:1" {
+		if a, _ := b.pick(new(int), 9); a != "b:1" {
 			t.Errorf("picked %s", a)
 		}
 	}
-	if a, fresh := b.pick(9, "b:1"); fresh || a == "b:1" {
+	if a, fresh := b.pick(new(int), 9, "b:1"); fresh || a == "b:1" {
 		t.Errorf("picked %s, fresh %v", a, fresh)
 	}
 	if b.health.get("a:1", 10) == suspected {

@@ -11,7 +11,7 @@ func TestQUICWinsWhileItWorks(t *testing.T) {
 	expect := func(avoid, want string) {
 		t.Helper()
 		for range 2 {
-			if picked, _ := book.pick(0, avoid); picked != want || book.pickSeed(0, avoid) != want {
+			if picked, _ := book.pick(new(int), 0, avoid); picked != want || book.pickSeed(new(int), 0, avoid) != want {
 				t.Errorf("a client that avoids %q does not always pick %s", avoid, want)
 			}
 		}

@@ -72,7 +72,7 @@ func (m *sessionMachine) handleWarmLost(now time.Duration, final, suspect bool) 
 		m.suspect(now, w.addr)
 	}
 	via := owner
-	if addr, ok := m.book.pick(now, nodeAddr(w.move.GetTarget()), owner); ok && !w.relay {
+	if addr, ok := m.book.pick(new(int), now, nodeAddr(w.move.GetTarget()), owner); ok && !w.relay {
 		via = addr
 	}
 	if via != "" {
