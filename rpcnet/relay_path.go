@@ -28,6 +28,8 @@ type RelayTarget struct {
 	TLS *tls.Config
 	// Tunnel, if set, opens a stream to the node that does not need its user port. It returns once the node has responded.
 	Tunnel func(ctx context.Context) (MuxStream, error)
+	// HasLostLeader, if set, reports whether the relaying node has lost its link with the leader. It may then be isolated.
+	HasLostLeader func() bool
 }
 
 // upstream is the owner's side of one relayed stream.
@@ -159,7 +161,8 @@ func (p *relayPaths) watchIdle(conn *PooledConn, to RelayTarget) {
 }
 
 // watch closes a connection whose frames stay unacknowledged although its node responds in a tunnel. A node that only stalls
-// responds on neither path, and keeps its relayed clients. watch returns when no acknowledgement is missing.
+// responds on neither path, and keeps its relayed clients, unless this node has lost the leader too: its clients must then try
+// another relay (P11). watch returns when no acknowledgement is missing.
 func (p *relayPaths) watch(conn *PooledConn, to RelayTarget) {
 	ctx := conn.qc.Context()
 	for mark, sentAt, owed := conn.owedAck(); owed; mark, sentAt, owed = conn.owedAck() {
@@ -175,6 +178,10 @@ func (p *relayPaths) watch(conn *PooledConn, to RelayTarget) {
 		}
 		if responds && conn.AckMark() == mark {
 			p.markBlocked(to, errors.New("an open connection acknowledges nothing"))
+			_ = conn.qc.CloseWithError(0, "")
+			return
+		}
+		if conn.AckMark() == mark && to.HasLostLeader != nil && to.HasLostLeader() {
 			_ = conn.qc.CloseWithError(0, "")
 			return
 		}

@@ -126,6 +126,7 @@ func (c workerCalls) Relay(link ingress.Link, first *wire.ClientFrame, to *wire.
 func (c workerCalls) relayTarget(to *wire.NodeInfo) rpcnet.RelayTarget {
 	given := &wire.Endpoint{Host: to.GetHost(), UserPort: to.GetUserPort()}
 	target := rpcnet.RelayTarget{Node: to.GetId(), Addrs: given.RelayAddrs(), TLS: c.identity.RelayClient()}
+	target.HasLostLeader = func() bool { return c.cluster.Contact().Loss != 0 }
 	c.cluster.FSM().View(func(st *state.Reader) {
 		if e := st.Cells().AnyWorker(to.GetId()).GetEndpoint(); e.UserAddr() == given.UserAddr() {
 			target.Addrs = e.RelayAddrs()

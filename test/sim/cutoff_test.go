@@ -389,3 +389,30 @@ func TestRelayedClientLeavesANodeThatRefuses(t *testing.T) {
 		})
 	}
 }
+
+// A relay that hears no other node cannot know that it is the one that is cut off. It must send its clients away all the
+// same, and before its connection to the owner times out, which takes all the time that P11 allows.
+func TestIsolatedRelaySendsItsClientsAway(t *testing.T) {
+	scene(t, func(s *stage) {
+		relays := s.followers()
+		c, err := baton.Dial(s.c.within(patience), baton.ClientConfig{
+			Addrs: []string{relays[0].user(), relays[1].user()}, RelayOnly: true,
+			PKI: s.pki(), Network: s.host(s.c.ip(2)), Clock: clock{start: s.start, rate: 1},
+		})
+		rig.Must(t, err)
+		defer func() { _ = c.Close() }()
+		session, err := c.Resume(s.c.within(patience), "s", s.openAt("s", s.leader(), time.Hour).Secret())
+		rig.Must(t, err)
+		for _, relay := range relays { // the client has chosen one of them
+			for _, m := range s.machines {
+				s.net.shape(m.ip, relay.ip, func(l *link) { l.cut = m != relay })
+			}
+			began := time.Now()
+			_, err := session.Put(s.c.within(4*time.Second), "key", nil)
+			rig.Must(t, err)
+			t.Logf("without %s, a write took %v", relay.name, time.Since(began))
+			s.net.heal()
+			s.healthy()
+		}
+	})
+}
