@@ -209,9 +209,13 @@ func TestArchiveReplaysToAnyIndex(t *testing.T) {
 						time.Sleep(100 * time.Millisecond)
 					}
 				})
-				jobs.Go(func() { samples, times = a.sample(ctx, rand.New(rand.NewPCG(seed, 9))) })
+				disturbed, calmDown := context.WithCancel(ctx)
+				jobs.Go(func() {
+					defer stop()
+					samples, times = a.sample(disturbed, rand.New(rand.NewPCG(seed, 9)))
+				})
 				a.disturb(rand.New(rand.NewPCG(seed, 10)), added)
-				stop()
+				calmDown()
 				jobs.Wait()
 				gaps = a.awaitShipped().Gaps
 			})
@@ -221,9 +225,14 @@ func TestArchiveReplaysToAnyIndex(t *testing.T) {
 	}
 }
 
-// sample saves the state of a random cell at random times.
+// sample saves the state of a random cell at random times, until ctx has ended and it has enough samples. With some seeds,
+// most attempts during the faults fail.
 func (a *archiveScene) sample(ctx context.Context, rng *rand.Rand) (samples []recovery.SnapshotInfo, times []time.Time) {
-	for ctx.Err() == nil {
+	const samplesMin, attemptsMax = 10, 1000
+	for range attemptsMax {
+		if ctx.Err() != nil && len(samples) >= samplesMin {
+			break
+		}
 		time.Sleep(time.Duration(rng.Int64N(int64(2 * time.Second))))
 		var file bytes.Buffer
 		if _, err := a.admin.InCell([]string{"first", "b"}[rng.IntN(2)]).SaveSnapshot(a.c.within(callTime), &file); err != nil {
