@@ -84,7 +84,7 @@ var clusterMutants = []Mutant{
 		Invariant: "P2",
 		Fault:     "the log is not synced before it is answered",
 		Storm:     "power-cut,power-cut-in-sync",
-		Complaint: `it ends at entry \d+, but had reached`,
+		Complaint: `it ends at entry \d+, but had reached|that no sync has made durable`,
 		Edits: []Edit{
 			{
 				"cluster/raftlog/waldisk.go",
