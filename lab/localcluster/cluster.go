@@ -115,7 +115,7 @@ func (f *Cluster) prepareDir() (err error) {
 }
 
 // AddCell prepares three more nodes that form the cell with the given name, and returns them. Run starts them,
-// also if the cluster runs already. The methods that set the nodes' flags affect only nodes that were added before.
+// even if the cluster is already running. A method that sets flags affects only the nodes added before its call.
 // The cell gets no sessions before the cells are balanced. AddCell must not run concurrently with other methods.
 func (f *Cluster) AddCell(name string) ([]*Node, error) {
 	base := f.basePort
