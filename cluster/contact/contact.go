@@ -184,6 +184,9 @@ type Tracker struct {
 	// unprovenRounds is for how long a late ping can still prolong a cut-off by rule 2.
 	unprovenRounds int
 
+	// replaced is the latest leader that a majority has replaced for its link, with the last round of that verdict.
+	replaced received[string]
+
 	logGrows    bool // several entries arrived in the last round
 	compared    bool // the result of comparesLinks at the last ping
 	paddedRound int  // the round of the last padded ping
@@ -214,6 +217,9 @@ func (t *Tracker) ReceivePing(p Ping) Pong {
 	t.pings[p.From] = received[Ping]{p, t.round}
 	if p.Doubts {
 		t.doubts[p.From] = t.pings[p.From]
+	}
+	if p.Replace != "" {
+		t.recordReplacement(p.Replace)
 	}
 	pong := Pong{
 		Leads: t.facts.Leader == t.self, LeadsPromptly: p.Doubts && t.leadsPromptly(), Padding: p.Padding,
@@ -295,6 +301,7 @@ func (t *Tracker) NextPing() (ping Ping, to []string) {
 	}
 	if t.findsLeaderLate() {
 		ping.Replace = t.leader
+		t.recordReplacement(t.leader)
 	}
 	if t.hearsLeader() {
 		ping.Hears = t.facts.Leader

@@ -94,6 +94,13 @@ func (t *Tracker) findsLeaderLate() bool {
 	})
 }
 
+// recordReplacement records that a majority replaces the leader with the given id, unless only its disk was late.
+func (t *Tracker) recordReplacement(id string) {
+	if t.links[id].isStillLate(distrustFrom, historyRounds) {
+		t.replaced = received[string]{id, t.round}
+	}
+}
+
 // leadsPromptly reports whether this server leads, and forms a majority with voters that have no doubts. A single voter
 // has nobody to vouch for it.
 func (t *Tracker) leadsPromptly() bool {
@@ -141,9 +148,15 @@ func (t *Tracker) isLateForMajority(pings, within int) bool {
 }
 
 // FindsLate reports whether the follower with the given id is late by rule 4, as this server sees it: its link is as bad
-// as one that cuts a server off, while those with a majority are prompt.
+// as one that cuts a server off, while those with a majority are prompt. A leader that has just been replaced for its
+// link needs no second verdict, because its clients have already waited for the first.
 func (t *Tracker) FindsLate(id string) bool {
-	if id == t.leader || len(t.facts.Voters) == 1 || !t.links[id].isStillLate(cutOffFrom, recentRounds) {
+	switch {
+	case id == t.leader || len(t.facts.Voters) == 1:
+		return false
+	case id == t.replaced.message && t.round-t.replaced.round <= PatienceRounds:
+		return true
+	case !t.links[id].isStillLate(cutOffFrom, recentRounds):
 		return false
 	}
 	return t.formsMajority(func(voter string) bool {

@@ -108,6 +108,31 @@ func TestLossyLeaderIsAccused(t *testing.T) {
 	}
 }
 
+// The renewals of a lossy node trickle in. Unless the voters deny them, its fence follows the election by seconds.
+func TestReplacedLeaderStaysLate(t *testing.T) {
+	for name, isLink := range map[string]bool{"link": true, "disk": false} {
+		c := newCell("abc")
+		if isLink {
+			c.delayPings(1, 0, linksOf("a"))
+		} else {
+			c.diskWait = map[string]time.Duration{"a": late}
+		}
+		c.awaitAccusation(t, historyRounds)
+		c.delayPings(0, 0, linksOf("")) // a lossy link has prompt responses too
+		for _, facts := range c.facts {
+			facts.Leader, facts.Term = "b", 2
+		}
+		for _, want := range []bool{isLink, false} {
+			c.play(strikesMax)
+			for _, voter := range []string{"b", "c"} {
+				if got := c.trackers[voter].FindsLate("a"); got != want {
+					t.Errorf("after a slow %s, %s finds the former leader late: %v", name, voter, got)
+				}
+			}
+		}
+	}
+}
+
 func TestLeaderThatLosesLargePacketsIsAccused(t *testing.T) {
 	for name, sendLarge := range map[string]func(*cell){
 		"an entry":   func(c *cell) { c.facts["a"].LastIndex++ },
