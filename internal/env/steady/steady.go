@@ -9,7 +9,6 @@ import (
 	"context"
 	"io"
 	"log/slog"
-	"sync"
 	"time"
 )
 
@@ -19,17 +18,20 @@ const writeTimeout = time.Second
 
 // writeGate serializes writes, and drops lines while a write hangs.
 type writeGate struct {
-	mu   sync.Mutex
+	// turn holds a value while a caller writes. Unlike a mutex, it lets the virtual time of tests pass for those that wait.
+	turn chan struct{}
 	hung chan struct{} // closed when the hung write returns; nil if there is none
 	lost int           // lines dropped since the last write
 }
+
+func newWriteGate() *writeGate { return &writeGate{turn: make(chan struct{}, 1)} }
 
 // runWrite calls write on a new goroutine, and waits for at most writeTimeout.
 // write gets the number of lines that were dropped before it. While an earlier
 // write hangs, runWrite drops the line.
 func (g *writeGate) runWrite(write func(lost int)) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
+	g.turn <- struct{}{}
+	defer func() { <-g.turn }()
 	select {
 	case <-g.hung:
 		g.hung = nil
@@ -56,11 +58,11 @@ func (g *writeGate) runWrite(write func(lost int)) {
 
 type writer struct {
 	to   io.Writer
-	gate writeGate
+	gate *writeGate
 }
 
 // Writer returns a writer to w that neither hangs nor fails.
-func Writer(w io.Writer) io.Writer { return &writer{to: w} }
+func Writer(w io.Writer) io.Writer { return &writer{w, newWriteGate()} }
 
 func (w *writer) Write(b []byte) (int, error) {
 	kept := bytes.Clone(b) // the caller may reuse b before it is written
@@ -79,7 +81,7 @@ func Handler(h slog.Handler) slog.Handler {
 	if _, ok := h.(handler); ok {
 		return h
 	}
-	return handler{h, &writeGate{}}
+	return handler{h, newWriteGate()}
 }
 
 func (h handler) Handle(ctx context.Context, r slog.Record) error {
