@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"regexp"
 	"syscall"
 	"testing"
 	"time"
@@ -117,6 +118,18 @@ func (c *cluster) checkRunning() {
 		}
 	}
 }
+
+// checkNeverFull fails the test if a node has run out of disk at any time.
+func (c *cluster) checkNeverFull(n *localcluster.Node) {
+	c.t.Helper()
+	log, err := os.ReadFile(n.Log)
+	rig.Must(c.t, err)
+	if line := fullDiskLine.Find(log); line != nil {
+		c.t.Fatalf("%s has filled its disk: %s", n.Name, line)
+	}
+}
+
+var fullDiskLine = regexp.MustCompile(`the disk is (nearly )?full.*`)
 
 // awaitStatus waits until check accepts the cluster's status, and that of one node.
 func (c *cluster) awaitStatus(what string, of *localcluster.Node, check func(admin.Status, admin.NodeStatus) bool) {

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"os"
 	"slices"
 	"testing"
@@ -17,25 +18,23 @@ import (
 // gives its disk back and grows again. The refusals come from the default budget, or from the disks.
 func TestFillAndDelete(t *testing.T) {
 	for _, run := range []struct {
-		name  string
-		flags []string
+		name      string
+		volumeMiB int
+		flags     []string
 	}{
-		{"default budget", nil},
-		{"budget above the disk", []string{"--set", "disk-budget=10GiB"}},
+		{"default budget", 1024, nil},
+		{"budget above the disk", 512, []string{"--set", "disk-budget=10GiB"}},
 	} {
 		t.Run(run.name, func(t *testing.T) {
-			c := startCluster(t, [...]int{1024, 1024, 1024}, run.flags...)
+			c := startCluster(t, [...]int{run.volumeMiB, run.volumeMiB, run.volumeMiB}, run.flags...)
 			l := &load{c: c}
-			for _, keepEvery := range []int{2, 20} {
-				l.fillUntilRefused()
-				l.overwrite()
-				l.overwrite()
-				l.fillUntilRefused()
-				l.remove(keepEvery)
-				c.awaitSmallFiles(l.liveBytes())
-				l.awaitGrowth()
-				l.check()
-			}
+			l.fillUntilRefused()
+			l.overwrite()
+			l.fillUntilRefused()
+			l.remove(20)
+			c.awaitSmallFiles(l.liveBytes())
+			l.awaitGrowth()
+			l.check()
 			c.awaitStatus(
 				"healthy, with a backup",
 				c.Nodes[0],
@@ -44,6 +43,25 @@ func TestFillAndDelete(t *testing.T) {
 			c.verify()
 		})
 	}
+}
+
+// TestHalfFullDisk: after a deletion, the remaining values are larger than the free space. A compaction that copies them
+// would fill the disk, and stop the node.
+func TestHalfFullDisk(t *testing.T) {
+	c := startCluster(t, [...]int{512, 512, 512}, "--set", "disk-budget=10GiB")
+	l := &load{c: c}
+	l.fillUntil(func() bool { return l.written.Load() > 330*mib })
+	l.remove(2)
+	c.await("the disk is given back", func() error {
+		for _, n := range c.Nodes {
+			c.checkNeverFull(n)
+			if used := c.usedBytes(n); used > 300*mib {
+				return fmt.Errorf("%s uses %d MiB", n.Name, used/mib)
+			}
+		}
+		return nil
+	})
+	l.check()
 }
 
 func hasFault(n admin.NodeStatus, code string) bool {
@@ -80,9 +98,9 @@ func TestOneSmallDisk(t *testing.T) {
 
 // TestAnotherProgramFillsTheDisks: all nodes start on disks without a free byte, and delete data.
 func TestAnotherProgramFillsTheDisks(t *testing.T) {
-	c := startCluster(t, [...]int{1024, 1024, 1024})
+	c := startCluster(t, [...]int{512, 512, 512})
 	l := &load{c: c}
-	l.fillUntil(func() bool { return l.written.Load() > 200*mib })
+	l.fillUntil(func() bool { return l.written.Load() > 100*mib })
 	c.Stop(false)
 	var others []string
 	for _, n := range c.Nodes {

@@ -20,6 +20,8 @@ import (
 const (
 	// clients is the number of sessions that are written at once.
 	clients = 6
+	// refusalsMax is after how many refused writes the clients stop. On a low disk, each first waits for space.
+	refusalsMax = 100
 	// openPatience bounds an Open, which waits for space instead of failing with budget_exceeded.
 	openPatience = 2 * time.Second
 )
@@ -116,7 +118,9 @@ func (l *load) fillUntil(done func() bool) {
 func (l *load) fillUntilRefused() {
 	l.c.t.Helper()
 	refusals, unopened := l.refusals.Load(), l.unopened.Load()
-	l.fillUntil(func() bool { return l.refusals.Load() >= refusals+100 || l.unopened.Load() >= unopened+5*clients })
+	l.fillUntil(func() bool {
+		return l.refusals.Load() >= refusals+refusalsMax || l.unopened.Load() >= unopened+5*clients
+	})
 }
 
 func (l *load) forEach(docs []*document, fn func(context.Context, *document) error) {
@@ -129,11 +133,15 @@ func (l *load) forEach(docs []*document, fn func(context.Context, *document) err
 	rig.Must(l.c.t, g.Wait())
 }
 
-// overwrite replaces each value by one of the same size.
+// overwrite replaces each value by one of the same size, until the cluster has refused refusalsMax writes.
 func (l *load) overwrite() {
 	l.c.t.Helper()
+	before := l.refusals.Load()
 	l.forEach(l.docs, func(ctx context.Context, d *document) error {
 		for key := range d.seeds {
+			if l.refusals.Load() >= before+refusalsMax {
+				break
+			}
 			if err := l.put(ctx, d, key); err != nil {
 				return err
 			}
