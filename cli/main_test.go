@@ -18,6 +18,7 @@ import (
 	"github.com/baton-cluster/baton/cli/extras"
 	"github.com/baton-cluster/baton/lab/checker"
 	"github.com/baton-cluster/baton/lab/localcluster"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 // runAsBaton makes the test binary be the product: for the nodes that a cluster
@@ -141,10 +142,11 @@ func testCluster(t *testing.T, args ...string) *localcluster.Cluster {
 		t.Skip("starts three nodes")
 	}
 	t.Setenv(runAsBaton, "1")
-	f, err := localcluster.New("", t.TempDir(), 0)
+	f, err := localcluster.New("", rig.DataDir(t), 0)
 	if err != nil {
 		t.Fatal(err)
 	}
+	rig.KeepLogs(t, f.Dir)
 	t.Cleanup(f.Close)
 	for _, n := range f.Nodes {
 		n.Args = append(n.Args, args...)

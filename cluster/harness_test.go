@@ -83,7 +83,7 @@ func newTestNode(t testing.TB, name string) *testNode {
 	n := &testNode{
 		t:     t,
 		name:  name,
-		dir:   filepath.Join(t.TempDir(), name),
+		dir:   filepath.Join(rig.DataDir(t), name),
 		log:   rig.Logger(t).With("node", name),
 		fatal: make(chan error, 1),
 	}

@@ -13,6 +13,10 @@ const (
 	stormHours = "0.1"
 )
 
+// envSearchSeeds replaces the seeds and faults of each Storm by the given seeds, with the settings of make search. That
+// measures what a search would miss.
+const envSearchSeeds = "BATON_MUTANTS_SEARCH"
+
 // checkerRun is a run of tests that must fail with a mutant.
 type checkerRun struct {
 	pkg, test string
@@ -23,6 +27,11 @@ type checkerRun struct {
 func checkerOf(m Mutant) checkerRun {
 	if m.Test != "" {
 		return checkerRun{m.Package, m.Test, nil}
+	}
+	if seeds := os.Getenv(envSearchSeeds); seeds != "" {
+		return checkerRun{"test/sim", "TestSim", []string{
+			"BATON_SIM_GRADE=light", "BATON_SIM_SEEDS=" + seeds, "BATON_SIM_HOURS=0.167", "BATON_SIM_SEARCH=1",
+		}}
 	}
 	return checkerRun{"test/sim", "TestSim", []string{
 		"BATON_SIM_GRADE=light",
@@ -40,6 +49,9 @@ func TestCaught(t *testing.T) {
 	r := newRunner(t)
 	for _, m := range All {
 		if !m.IsSelected() || m.Nemesis != "" {
+			continue
+		}
+		if os.Getenv(envSearchSeeds) != "" && m.Storm == "" {
 			continue
 		}
 		t.Run(m.Name, func(t *testing.T) {

@@ -1,8 +1,10 @@
 package rig
 
 import (
+	"io/fs"
 	"log/slog"
 	"os"
+	"path/filepath"
 	"syscall"
 	"testing"
 )
@@ -41,4 +43,23 @@ func Logger(t testing.TB) *slog.Logger {
 		}
 	})
 	return slog.New(slog.NewTextHandler(file, nil))
+}
+
+// KeepLogs copies the files dir/*.log to a directory that outlasts the test, if the test fails.
+func KeepLogs(t testing.TB, dir string) {
+	t.Cleanup(func() {
+		if !t.Failed() {
+			return
+		}
+		kept, err := os.MkdirTemp("", "baton-test-logs-")
+		Must(t, err)
+		names, err := fs.Glob(os.DirFS(dir), "*.log")
+		Must(t, err)
+		for _, name := range names {
+			log, err := os.ReadFile(filepath.Join(dir, name))
+			Must(t, err)
+			Must(t, os.WriteFile(filepath.Join(kept, name), log, 0o600))
+		}
+		t.Log("the logs are in", kept)
+	})
 }

@@ -155,7 +155,7 @@ func sceneOfVoters(t *testing.T, voters int, play func(s *stage)) {
 }
 
 func gradedSceneOfVoters(t *testing.T, g grade, voters int, play func(s *stage)) {
-	preparedScene(t, 1, g, func(w *world) {
+	preparedScene(t, firstSeed(t), g, func(w *world) {
 		for i := len(w.machines); i <= voters; i++ {
 			w.addMachine(&machine{w: w, name: fmt.Sprintf("n%d", i+1), ip: fmt.Sprintf("127.0.1.%d", i+1)})
 		}

@@ -21,6 +21,9 @@ const (
 func isSearch() bool     { return os.Getenv(envSearch) != "" }
 func wantsAllRows() bool { return os.Getenv(envAllRows) != "" }
 
+// firstSeed returns the seed of a test that runs only one.
+func firstSeed(t *testing.T) uint64 { return parseSeeds(t, setting(envSeeds, seedDefault))[0] }
+
 // drawHalf returns a random half of a list in a search, and otherwise the whole list. What remains happens more often, and
 // nothing else hides its effects (Groce et al., "Swarm Testing", ISSTA 2012).
 func drawHalf[T any](rng *rand.Rand, list []T) []T {
@@ -42,8 +45,7 @@ func drawSome[T any](rng *rand.Rand, list []T, count int) (drawn []T) {
 func selectRows[T any](t *testing.T, rows []T, drawn int, isFixed func(T) bool) []T {
 	switch {
 	case isSearch():
-		seed := parseSeeds(t, setting(envSeeds, seedDefault))[0]
-		return drawSome(rand.New(rand.NewPCG(seed, uint64(len(rows)))), rows, drawn)
+		return drawSome(rand.New(rand.NewPCG(firstSeed(t), uint64(len(rows)))), rows, drawn)
 	case wantsAllRows():
 		return rows
 	}

@@ -25,6 +25,7 @@ func startProcesses(t testing.TB, opts Options) *Cluster {
 	}
 	local, err := localcluster.New(program, t.TempDir(), 0)
 	rig.Must(t, err)
+	rig.KeepLogs(t, local.Dir)
 	t.Cleanup(local.Close)
 	local.KeepPlacement()
 	rig.Must(t, local.Run(rig.Context(t)))
