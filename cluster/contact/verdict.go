@@ -94,9 +94,10 @@ func (t *Tracker) findsLeaderLate() bool {
 	})
 }
 
-// recordReplacement records that a majority replaces the leader with the given id, unless only its disk was late.
+// recordReplacement records that a majority replaces the leader with the given id, unless its disk was late. This
+// server's own pings may have been prompt, because each connection of a lossy node stalls by itself.
 func (t *Tracker) recordReplacement(id string) {
-	if t.links[id].isStillLate(distrustFrom, historyRounds) {
+	if t.links[id].since(historyRounds).slowDisk == 0 {
 		t.replaced = received[string]{id, t.round}
 	}
 }
