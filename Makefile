@@ -124,12 +124,12 @@ check-waiting:
 check-computing:
 	@+nice env $(call run_parts,$(COMPUTING))
 
-# Other parts of make soak run all tests of these packages.
-SOAKED_APART = ./test/sim ./test/explore% ./test/matrix ./test/deploy ./test/paths ./test/tutorials
+# Other targets run all tests of these packages.
+TESTED_APART = ./cluster/lease ./test/sim ./test/explore% ./test/matrix ./test/deploy ./test/paths ./test/tutorials
 
 .PHONY: test-long
 test-long: ## the Go tests with new seeds, and with those that make check skips because they take long
-	$(GOTEST) -timeout 1h $(filter-out $(SOAKED_APART),$(LONGEST) $(TESTED))
+	$(GOTEST) -timeout 1h $(filter-out $(TESTED_APART),$(LONGEST) $(TESTED))
 	cd test/jepsen-lite && $(GOTEST) ./...
 
 # Under the race detector, the real nodes of one test of these packages need the whole of a small machine.

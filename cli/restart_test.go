@@ -127,7 +127,7 @@ func TestCopyBesideItsOriginal(t *testing.T) {
 // stops, and of the two the copy lives on.
 func TestCopyAfterItsOriginal(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long: make soak")
+		t.Skip("takes long: make test-long")
 	}
 	f := testCluster(t)
 	n := f.Nodes[2]

@@ -155,7 +155,7 @@ func TestFirstNodeFormsItsClusterItself(t *testing.T) {
 func TestNodesThatComeOneByOne(t *testing.T) {
 	t.Parallel()
 	if testing.Short() {
-		t.Skip("takes long: make soak")
+		t.Skip("takes long: make test-long")
 	}
 	var nodes []*testNode
 	var addrs []string

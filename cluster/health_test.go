@@ -161,7 +161,7 @@ func sickCluster(t *testing.T, edit func(*Config)) (nodes []*testNode, disks map
 func TestDiskOfOneServer(t *testing.T) {
 	t.Parallel()
 	if testing.Short() {
-		t.Skip("takes long: make soak")
+		t.Skip("takes long: make test-long")
 	}
 	for _, who := range []string{"leader", "follower"} {
 		for _, part := range []string{"log", "stable"} {

@@ -10,7 +10,7 @@ import (
 func TestSnapshotReplacesLog(t *testing.T) {
 	t.Parallel()
 	if testing.Short() {
-		t.Skip("takes long: make soak")
+		t.Skip("takes long: make test-long")
 	}
 	nodes := newCluster(t, 3, nil)
 	var addrs []string

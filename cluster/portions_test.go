@@ -12,7 +12,7 @@ import (
 func TestCatchesUpOnLargeEntries(t *testing.T) {
 	t.Parallel()
 	if testing.Short() {
-		t.Skip("takes long: make soak")
+		t.Skip("takes long: make test-long")
 	}
 	nodes := newCluster(t, 3, nil)
 	leader, others := leaderOf(t, nodes)

@@ -161,7 +161,7 @@ func pivots(t *testing.T) int {
 // goroutines nor memory are left behind in nodes or client.
 func TestPivotsBackAndForth(t *testing.T) { // not parallel: it counts goroutines
 	if testing.Short() {
-		t.Skip("takes long: make soak")
+		t.Skip("takes long: make test-long")
 	}
 	c := startCluster(t, testcluster.Options{})
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Minute)

@@ -1,12 +1,14 @@
 # The parts of make soak and make extended. Both need Node.js, Python and curl. NAME.needs lists what else a part
 # cannot install; see test/parts.sh.
 
-SOAK := test-long race-others sim-fixed matrix explore search mutants mutants-jepsen
-SOAK += test-disk test-upgrade test-erasure
-SOAK += test-paths test-redis test-tutorials test-sdk-slow test-sdk-streams test-python test-python-streams test-web
+SOAK := sim-fixed test-disk mutants-jepsen mutants search mutants-sdk
+SOAK += matrix explore test-upgrade test-paths test-redis
 
+# These repeat the tests of make check at full length.
+EXTENDED := test-long race-others sim-tables fuzz-all
+EXTENDED += test-sdk-slow test-sdk-streams test-python test-python-streams test-web
 # These need outside programs, root, or hours.
-EXTENDED := sim-tables fuzz-all mutants-sdk test-backup test-export test-quotas test-prometheus test-traces
+EXTENDED += test-tutorials test-erasure test-backup test-export test-quotas test-prometheus test-traces
 EXTENDED += test-web-streams test-game test-chat test-yjs test-react test-proxies
 EXTENDED += test-install test-helm test-lines test-capacity test-replies test-endurance
 

@@ -805,7 +805,7 @@ func TestExplore(t *testing.T) {
 // is served after the fence.
 func TestExploreMutants(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long: make soak")
+		t.Skip("takes long: make explore")
 	}
 	for _, sc := range scopes {
 		for _, m := range sc.mutants {

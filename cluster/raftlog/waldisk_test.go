@@ -235,7 +235,7 @@ func refused(t *testing.T, dir string) {
 // refused, or it is whole but for entries whose reading fails.
 func TestWALFlippedBits(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long: make soak")
+		t.Skip("takes long: make test-long")
 	}
 	const n = 30 // an old segment and a begun one
 	for _, clean := range []bool{true, false} {
@@ -536,7 +536,7 @@ func TestWALAppendsBesideRemovals(t *testing.T) {
 // and on a slice.
 func TestWALTwin(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long: make soak")
+		t.Skip("takes long: make test-long")
 	}
 	root := t.TempDir()
 	rapid.Check(t, func(t *rapid.T) {

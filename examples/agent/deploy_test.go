@@ -79,7 +79,7 @@ type answers struct {
 // startAnswers returns when each chat has received tokens beyond its first checkpoint.
 func startAnswers(t *testing.T) *answers {
 	if testing.Short() {
-		t.Skip("takes long: make soak")
+		t.Skip("takes long: make test-long")
 	}
 	length, err := time.ParseDuration(cmp.Or(os.Getenv("AGENT_ANSWER_TIME"), "6s"))
 	rig.Must(t, err)

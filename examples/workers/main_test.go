@@ -15,7 +15,7 @@ import (
 
 func TestExample(t *testing.T) {
 	if testing.Short() || !localcluster.CanPartition {
-		t.Skip("runs six nodes, on Linux: make soak")
+		t.Skip("runs six nodes, on Linux: make test-long")
 	}
 	bin := t.TempDir()
 	if out, err := exec.Command("go", "build", "-o", bin, ".", "../../cmd/node").CombinedOutput(); err != nil {

@@ -22,6 +22,6 @@ test-sdk-streams: build sdk ## streams between pages and TypeScript handlers on 
 mutants-sdk: export BATON_BIN = $(CURDIR)/bin/baton
 mutants-sdk: build sdk python-tools ## the random tests of pages, the AI SDK, Yjs and LangGraph must fail without each main fix
 	cd sdk/typescript && BATON_MUTANTS=1 node --test-reporter=spec --test-name-pattern='a history fails if' test/page-histories.js
-	cd sdk/typescript && BATON_FAULT=. node --test-reporter=spec test/ai-differential.js
+	cd sdk/typescript && BATON_FAULT=. node --test-force-exit --test-reporter=spec test/ai-differential.js
 	cd sdk/typescript && BATON_MUTANTS=1 node --test-reporter=spec --test-name-pattern='a script fails if' test/yjs-scripts.test.js
 	PYTHONPATH=sdk/python/src bin/python-env/bin/python sdk/python/tests/graphs/faults.py

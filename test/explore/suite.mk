@@ -2,7 +2,7 @@ BENCHMARKS += explore-deep
 
 .PHONY: explore
 explore: ## every order of events in small clusters, to the end of each scope: the cores that ship, and what workers do
-	@BATON_EXPLORE=1 $(GO) test -count=1 -v -timeout 1h ./test/explore/... 2>&1 | \
+	@BATON_EXPLORE=1 $(GO) test -count=1 -v -timeout 1h ./test/explore/... ./cluster/lease 2>&1 | \
 	  awk '/^FAIL/ { bad = 1 } !/^=== / && !/--- PASS/ { print; fflush() } END { exit bad }'
 
 # As large as the memory and the patience that there are.
