@@ -1,11 +1,11 @@
 # The parts of make soak and make extended. Both need Node.js, Python and curl. NAME.needs lists what else a part
 # cannot install; see test/parts.sh.
 
-SOAK := sim-fixed test-disk mutants-jepsen mutants search mutants-sdk
+SOAK := sim-rows test-disk mutants-jepsen mutants search mutants-sdk
 SOAK += matrix explore test-upgrade test-paths test-redis
 
 # These repeat the tests of make check at full length.
-EXTENDED := test-long race-others sim-tables fuzz-all
+EXTENDED := test-long race-others sim-scenes sim-tables fuzz-all
 EXTENDED += test-sdk-slow test-sdk-streams test-python test-python-streams test-web
 # These need outside programs, root, or hours.
 EXTENDED += test-tutorials test-erasure test-backup test-export test-quotas test-prometheus test-traces

@@ -36,7 +36,7 @@ func (w *world) settleBank(b *bank.Bank) bank.Counts {
 // TestBankThroughFaults: 100 sessions pass coins to each other through kills, partitions and moves.
 func TestBankThroughFaults(t *testing.T) {
 	if testing.Short() {
-		t.Skip("TestSim has a smaller bank; make sim-fixed runs this one")
+		t.Skip("TestSim has a smaller bank; make sim-scenes runs this one")
 	}
 	sceneOf(t, grades["light"], func(s *stage) {
 		b, ids := s.openBank(s.c, 100, 3*time.Second)

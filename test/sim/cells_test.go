@@ -186,7 +186,7 @@ func growAndShrink(t *testing.T, seed uint64, faulty bool) {
 // TestCellsGrowAndShrinkUnnoticed: without faults no call fails, and no live state is lost.
 func TestCellsGrowAndShrinkUnnoticed(t *testing.T) {
 	if testing.Short() {
-		t.Skip("make sim-fixed runs it")
+		t.Skip("make sim-scenes runs it")
 	}
 	growAndShrink(t, 1, false)
 }

@@ -15,7 +15,7 @@ import (
 // TestNoFalseAlarm counts the elections and fences of a cluster under load, in trouble that neither would end.
 func TestNoFalseAlarm(t *testing.T) {
 	if testing.Short() {
-		t.Skip("make sim-fixed runs it")
+		t.Skip("make sim-scenes runs it")
 	}
 	for _, c := range []struct {
 		name, profile string

@@ -9,15 +9,12 @@ SIMTEST = $(GOTEST) -count=1 -timeout 2h
 SIM_RANDOM = ^Test(Sim|CellsGrowAndShrink|CellIsRestored|(Streams|Workflows)ThroughEachFault|ZonesOf.*)$$
 SIM_TABLES = ^Test(ServiceDuringEach.*|DamagedVoter)$$
 
-# A simulation uses one processor, so two run at a time.
-.PHONY: sim-fixed sim-scenes sim-rows
-sim-fixed: ## the simulation's fixed tests at their full length, and the fixed rows of its tables
-	$(MAKE) -j2 -O sim-scenes sim-rows
-
-sim-scenes:
+.PHONY: sim-scenes
+sim-scenes: ## the simulation's fixed tests at their full length
 	$(SIMTEST) -skip '$(SIM_RANDOM)|$(SIM_TABLES)' ./test/sim
 
-sim-rows:
+.PHONY: sim-rows
+sim-rows: ## the fixed rows of the simulation's tables
 	$(SIMTEST) -run '$(SIM_TABLES)' ./test/sim
 
 .PHONY: sim-tables
