@@ -113,7 +113,7 @@ var regressions = []Mutant{
 				"CutOff: false}",
 			},
 			{"cluster/contact/verdict.go", "t.onProbation = true", ""},
-			{"cluster/contact/verdict.go", "if id == t.leader || len(", "if true || len("},
+			{"cluster/contact/verdict.go", "case id == t.leader || len(", "case true || len("},
 			{"cluster/contact/lag.go", "r.lag = FarBehind", "r.lag = Behind"},
 		},
 	},
