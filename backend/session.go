@@ -30,7 +30,8 @@ func (c *Client) Session(id string) Session { return Session{c, id, rand.Text} }
 
 // WithKey returns a handle for one write, which has the given idempotency key instead of a random one. If you repeat
 // that write with the same key and API token within ten minutes, it has no further effect, and returns the first
-// outcome. Another call with that key is refused. A key has 1 to 255 printable bytes.
+// outcome, also if that was a final error. Another call with that key is refused.
+// A key has 1 to 255 printable bytes.
 func (s Session) WithKey(key string) Session {
 	s.newKey = func() string { return key }
 	return s

@@ -85,7 +85,7 @@ func (s *Segment) Write(w io.Writer) error {
 
 func errBadSegment(why string) error { return wire.Errorf(wire.Code_SNAPSHOT_BAD, "%s", why) }
 
-// ReadSegment reads and verifies a whole segment file. It fails with SNAPSHOT_BAD, or with WRONG_VERSION if only a newer
+// ReadSegment reads and verifies a whole segment file. It fails with SNAPSHOT_BAD, or with WRONG_VERSION if only another
 // build can read the file.
 func ReadSegment(r io.Reader) (*Segment, error) {
 	header := make([]byte, len(segmentMagic)+4)
@@ -133,6 +133,9 @@ func (s *Segment) addRecords(block []byte) error {
 				wire.FeatureLevel,
 			)
 		case s.Begin == nil && rec.GetBegin() != nil:
+			if err := wire.CheckOldestLevel("the log", level); err != nil {
+				return err
+			}
 			s.Begin = rec.GetBegin()
 		case s.Begin == nil || s.End != nil:
 			return errBadSegment("a record is out of place")

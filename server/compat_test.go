@@ -23,10 +23,11 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/pki"
 	"github.com/baton-cluster/baton/server/recovery"
+	"github.com/baton-cluster/baton/store/state"
 	"github.com/baton-cluster/baton/test/rig"
 )
 
-// envWriteData names an archive, such as node-4: then TestOpensFormerData first writes the
+// envWriteData names an archive, such as node-5: then TestOpensFormerData first writes the
 // data directory of today's format under testdata, where there is none of that name.
 // A directory that is there is never written again: it is what a release wrote.
 const envWriteData = "BATON_WRITE_DATA"
@@ -107,11 +108,11 @@ func TestOpensFormerData(t *testing.T) {
 	}
 }
 
-// A data directory of release 0.4 is refused, and no file changes.
+// A data directory of release 0.5 is refused, and no file changes.
 func TestRefusesOldData(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
-	rig.Must(t, unpack("testdata/0.4/node.tar.gz", dir))
+	rig.Must(t, unpack("testdata/0.5/node.tar.gz", dir))
 	before := readTree(t, dir)
 	data := filepath.Join(dir, "n1")
 	cfg := Config{Name: "n1", Data: data, PKI: filepath.Join(dir, "pki"), UserAddr: "127.0.0.1:0", MgmtAddr: "127.0.0.1:0", Expect: 1}
@@ -124,39 +125,52 @@ func TestRefusesOldData(t *testing.T) {
 	}
 }
 
-// A continuous backup of release 0.4 is refused, and so is its base, which is an ordinary backup file. No file changes.
-func TestRefusesOldBackup(t *testing.T) {
+// Of release 0.5 a full backup is restored, but not the log of a continuous backup. A backup of 0.4 is refused. A refusal
+// changes no file.
+func TestOldBackups(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
+	read := func(pattern string) io.Reader {
+		paths, err := filepath.Glob(pattern)
+		rig.Must(t, err)
+		content, err := os.ReadFile(paths[0])
+		rig.Must(t, err)
+		return bytes.NewReader(content)
+	}
 	target := filepath.Join(dir, "backup")
-	rig.Must(t, os.CopyFS(target, os.DirFS("testdata/0.4/backup")))
-	bases, err := filepath.Glob(filepath.Join(target, "*.snap"))
+	rig.Must(t, os.CopyFS(target, os.DirFS("testdata/0.5/backup")))
+	keys, err := backup.ParsePrivateKeys(io.MultiReader(read("testdata/0.4/key"), read("testdata/0.5/backup/key")))
 	rig.Must(t, err)
-	saved, err := os.ReadFile(bases[0])
-	rig.Must(t, err)
-	key, err := os.ReadFile(filepath.Join(target, "key"))
-	rig.Must(t, err)
-	cluster := recovery.NewCluster{Name: "n1", Data: filepath.Join(dir, "n1"), PKI: filepath.Join(dir, "pki"), MgmtAddr: formerAddr}
-	cluster.BackupKeys, err = backup.ParsePrivateKeys(bytes.NewReader(key))
-	rig.Must(t, err)
+	cluster := recovery.NewCluster{
+		Name: "n1", Data: filepath.Join(dir, "n1"), PKI: filepath.Join(dir, "pki"), MgmtAddr: formerAddr, BackupKeys: keys,
+	}
 	rig.Must(t, pki.Init(cluster.PKI))
 	rig.Must(t, pki.Issue(cluster.PKI, "n1", []string{"127.0.0.1"}))
 	before := readTree(t, dir)
 
-	_, err = recovery.InspectSnapshot(bytes.NewReader(saved), cluster.BackupKeys...)
+	_, err = recovery.InspectSnapshot(read("testdata/0.4/backup.snap"), keys...)
 	wantTooOld(t, err)
-	_, err = recovery.Restore(t.Context(), cluster, bytes.NewReader(saved))
+	_, err = recovery.Restore(t.Context(), cluster, read("testdata/0.4/backup.snap"))
 	wantTooOld(t, err)
 	_, err = recovery.RestoreAt(t.Context(), cluster, recovery.Moment{Target: backup.Folder(target)})
 	wantTooOld(t, err)
 	if !maps.Equal(before, readTree(t, dir)) {
 		t.Error("a restore has changed the backup, or has left files")
 	}
+
+	_, err = recovery.Restore(t.Context(), cluster, read("testdata/0.5/backup/*.snap"))
+	rig.Must(t, err)
+	n, _ := openFormer(t, rig.Context(t), dir)
+	n.cluster.FSM().View(func(st *state.Reader) {
+		if st.FeatureLevel() != wire.OldestLevel {
+			t.Errorf("the restored cluster has feature level %d", st.FeatureLevel())
+		}
+	})
 }
 
 func wantTooOld(t *testing.T, err error) {
 	t.Helper()
-	const want = "has feature level 3, which is too old for this build"
+	const want = "which is too old for this build"
 	if wire.CodeOf(err) != wire.Code_WRONG_VERSION || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "newer") {
 		t.Errorf("error %v, want wrong_version with %q", err, want)
 	}

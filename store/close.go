@@ -10,14 +10,12 @@ import (
 func init() {
 	declare((*wire.Command).GetClose, applyClose, properties{4, afterInit, anyCell, runsInRecovery, followersLag})
 	declare((*wire.Command).GetCloseUnowned, applyCloseUnowned, properties{4, afterInit, anyCell, waitsForRecovery, followersLag})
-	declare((*wire.Command).GetBindClose, applyBindClose, properties{4, afterInit, anyCell, waitsForRecovery, followersLag})
 	declare((*wire.Command).GetExpire, applyExpire, properties{4, afterInit, anyCell, waitsForRecovery, followersLag})
 }
 
 func applyClose(tx *state.Tx, c *wire.CloseSession, res *wire.Result) {
 	if s := findOwnedSession(tx, c, res); s != nil {
-		endSession(tx, s, wire.Code_SESSION_CLOSED, "session closed")
-		res.After = tx.Position()
+		closeSession(tx, s, c.GetKey(), res)
 	}
 }
 
@@ -34,9 +32,22 @@ func applyCloseUnowned(tx *state.Tx, c *wire.CloseUnowned, res *wire.Result) {
 	case tx.AwaitsFormerClusterLeases():
 		res.Code = wire.Code_RETRY
 	default:
-		endSession(tx, s, wire.Code_SESSION_CLOSED, "session closed")
-		res.After = tx.Position()
+		closeSession(tx, s, c.GetKey(), res)
 	}
+}
+
+// closeSession closes a session, unless the request's idempotency key has an outcome already (R5). key may be nil. No limit
+// refuses the record, which is smaller than the session that it replaces (S9).
+func closeSession(tx *state.Tx, s *state.Session, key *wire.KeyedCall, res *wire.Result) {
+	if key != nil {
+		if tx.HasOutcome(s.ID, key) {
+			res.Code = wire.Code_IDEMPOTENCY_KEY_REUSED
+			return
+		}
+		tx.RecordReply(s.ID, 0, key, nil, false)
+	}
+	endSession(tx, s, wire.Code_SESSION_CLOSED, "session closed")
+	res.After = tx.Position()
 }
 
 // applyExpire ends a session whose TTL has passed, or first lets the application's expiry hook run. It checks the TTL
@@ -99,34 +110,4 @@ func endSession(tx *state.Tx, s *state.Session, why wire.Code, note string) {
 func closedUntilUS(tx *state.Tx, openDeadlineUS uint64) uint64 {
 	openUntilUS := state.TimeLeft(openDeadlineUS, tx.Cells().OpenClockOffsetUS()) // the offset only rises
 	return max(openUntilUS, state.SaturatingAdd(tx.TimeUS(), state.ClosedMemoryUS)) - tx.JumpedUS()
-}
-
-// closeKeyBytesMax bounds the bytes of the idempotency records that one credential may store by asking to close one
-// session. It allows 64 idempotency keys.
-const closeKeyBytesMax = 64 * wire.RecordOverheadBytes
-
-// missingKeyBytesMax is that bound for all of its requests to close sessions that do not exist.
-const missingKeyBytesMax = 16 << 20
-
-// applyBindClose ties the idempotency key of a request to close a session to the session that had the id at the first
-// attempt, which is identified by its first epoch. A retry of the request gets that first epoch in res.Epoch, and so
-// cannot close a later session with the same id.
-func applyBindClose(tx *state.Tx, c *wire.BindClose, res *wire.Result) {
-	id, k, firstEpoch := c.GetSession(), c.GetKey(), c.GetFirstEpoch()
-	switch bound, used := tx.Record(id, firstEpoch, k), tx.ShareBytes(firstEpoch, k.GetShare()); {
-	case state.CheckSessionID(id) != wire.Code_OK || !wire.IsShareOfBackend(k.GetShare()) || firstEpoch > state.EpochMax:
-		res.Code = wire.Code_BAD_REQUEST
-	case !tx.HasSession(id) && tx.MissingSessionCode(id) == wire.Code_OTHER_CELL:
-		res.Code = wire.Code_OTHER_CELL
-	case bound != nil:
-		res.Duplicate, res.Epoch = true, bound.FirstEpoch
-	case firstEpoch == 0 && (used >= missingKeyBytesMax || tx.WouldExceedBudget(wire.RecordOverheadBytes)):
-		// There is nothing to close, so the lack of a record is no reason to refuse.
-	case firstEpoch != 0 && used >= closeKeyBytesMax:
-		res.Code = wire.Code_TOO_MANY_KEYS
-	// No budget refuses this record, so that a full cluster can be emptied (S9).
-	default:
-		tx.RecordReply(id, firstEpoch, k, nil, false)
-		res.Epoch = firstEpoch
-	}
 }

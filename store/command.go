@@ -90,7 +90,8 @@ func CanApply(c *wire.Command) bool {
 
 // CheckLevel returns UPGRADE_NOT_FINAL if a cluster of the given feature level must not write a command, or one of its fields.
 func CheckLevel(c *wire.Command, level uint32) error {
-	if d := declarationOf(c); d != nil && d.level > max(level, wire.OldestLevel) {
+	level = max(level, wire.OldestLevel)
+	if d := declarationOf(c); d != nil && d.level > level {
 		return wire.ErrNeedsLevel(d.name, d.level, level)
 	}
 	return wire.CheckLevel(c, level)

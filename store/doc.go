@@ -13,7 +13,7 @@
 //   - worker.go: incarnations and fences
 //   - open.go, session.go, close.go: a session's life, and the check of its owner
 //   - attach.go: the clients of a session
-//   - write.go, call.go: the effects of a handler, applied once
+//   - write.go, call.go, idempotency.go: the effects of a handler, applied once
 //   - migration.go: the commands of a move
 //   - inherit.go: new owners after a crash
 //   - ttl.go, sleep.go: idle sessions

@@ -2,6 +2,7 @@ package store
 
 import (
 	"fmt"
+	"strings"
 	"testing"
 
 	"github.com/baton-cluster/baton/internal/wire"
@@ -173,18 +174,26 @@ func TestRecoveryWaitsForRevocations(t *testing.T) {
 	}
 }
 
-// P9, S9: the keys of closes are bounded, but full budgets refuse none.
-func TestKeysOfClosesAreBounded(t *testing.T) {
+// R5, S9: a refusal that cannot be recorded is retryable, but no limit blocks a close.
+func TestRecordsOfRefusalsAreBounded(t *testing.T) {
 	c, id, _ := newSplitTrio(t)
+	caller := &wire.ExternalCaller{Credential: "shop", Backend: true}
+	refusal := func(key string) *wire.RecordRefusal {
+		return &wire.RecordRefusal{
+			Session: id, Key: wire.NewKeyedCall(id, &wire.NodeCall{Caller: caller, Key: key}),
+			Code: wire.Code_UNKNOWN_METHOD, Message: strings.Repeat("x", wire.ClientShareBytes),
+		}
+	}
+	c.expect(wire.Code_OTHER_CELL, 1, refusal("a"))
 	c.must(0, &wire.SetLimits{DiskBudget: 1, By: "by"})
-	bind := func(i int) *wire.BindClose {
-		return &wire.BindClose{Session: id, FirstEpoch: c.cells[0].Row(id).FirstEpoch, Key: wire.NewKeyedClose(id, nil, fmt.Sprint(i))}
-	}
-	const keys = closeKeyBytesMax / wire.RecordOverheadBytes
-	for i := range keys {
-		c.must(0, bind(i))
-	}
-	c.expect(wire.Code_TOO_MANY_KEYS, 0, bind(keys))
-	c.must(0, bind(0))
-	c.expect(wire.Code_OTHER_CELL, 1, bind(0))
+	c.expect(wire.Code_BUDGET_EXCEEDED, 0, refusal("a"))
+	c.must(0, &wire.SetLimits{DiskBudget: 4 * wire.ClientShareBytes, By: "by"})
+	c.must(0, refusal("a"))
+	c.expect(wire.Code_TOO_MANY_KEYS, 0, refusal("b"))
+
+	c.must(0, &wire.SetLimits{DiskBudget: 1, By: "by"})
+	c.must(0, refusal("a"))
+	row := c.cells[0].Row(id)
+	c.must(0, &wire.CloseSession{Session: id, Epoch: row.Epoch, Owner: row.Owner, Key: wire.NewKeyedClose(id, caller, "a")})
+	c.must(0, &wire.RecordRefusal{Session: id, Key: wire.NewKeyedClose(id, caller, "b"), Code: wire.Code_SESSION_CLOSED, IsClose: true})
 }

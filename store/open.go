@@ -23,6 +23,8 @@ func applyOpen(tx *state.Tx, c *wire.OpenSession, res *wire.Result) {
 	if s := tx.Header(c.GetSession()); s != nil && bytes.Equal(s.Nonce, c.GetNonce()) {
 		res.Duplicate, res.Before, res.After = true, s.Change, s.Change
 		reportSession(tx, s, res)
+	} else if c.GetKeys().GetOwn() != nil {
+		res.Code = openOnce(tx, c, res)
 	} else if res.Code = openSession(tx, c, res); res.Code != wire.Code_OK {
 		res.Code = rememberRefusedOpen(tx, c, res.Code)
 	}
@@ -90,6 +92,8 @@ func checkOpen(tx *state.Tx, c *wire.OpenSession, size int) wire.Code {
 		return wire.Code_OPEN_TOO_LATE
 	case tx.HasSession(id):
 		return wire.Code_SESSION_EXISTS
+	case tx.HasOutcome(id, c.GetKeys().GetCall()):
+		return wire.Code_SESSION_CLOSED
 	case tx.AwaitsFormerClusterLeases(), holdsOpen(tx, id):
 		return wire.Code_RETRY
 	case !tx.IsValidOwner(c.GetOwner()):

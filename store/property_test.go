@@ -141,6 +141,14 @@ func (g *generator) pick(name string, of ...string) string {
 	return rapid.SampledFrom(of).Draw(g.t, name)
 }
 
+// optionalKey returns nil, or one of a few idempotency keys.
+func (g *generator) optionalKey(id string, hash func(string, *wire.ExternalCaller, string) *wire.KeyedCall) *wire.KeyedCall {
+	if key := g.pick("idempotency key", "", "", "k", "l"); key != "" {
+		return hash(id, nil, key)
+	}
+	return nil
+}
+
 // rarely is true about once in ten times: for a field that should be refused.
 func (g *generator) rarely(what string) bool {
 	return rapid.IntRange(0, 9).Draw(g.t, what) == 9
@@ -240,7 +248,7 @@ func (g *generator) command() *wire.Command {
 		"run",
 		"open",
 		"revoke",
-		"bind close",
+		"record refusal",
 		"api token",
 		"lift",
 		"secret",
@@ -256,8 +264,10 @@ func (g *generator) command() *wire.Command {
 	)
 	switch kind {
 	case "open":
+		id := g.pick("session", "a", "b", "c")
 		return &wire.Command{Kind: &wire.Command_Open{Open: &wire.OpenSession{
-			Session:    g.pick("session", "a", "b", "c"),
+			Session:    id,
+			Keys:       &wire.OpenKeys{Own: g.optionalKey(id, wire.NewKeyedOpen), Call: g.optionalKey(id, wire.NewKeyedClose)},
 			Nonce:      []byte(g.pick("nonce", "n1", "n2", "n3")),
 			SecretHash: []byte("h"),
 			TtlUs: rapid.SampledFrom([]uint64{ttl, ttl, ttl, wire.TTLNeverUS}).
@@ -405,11 +415,9 @@ func (g *generator) command() *wire.Command {
 			By:         "by",
 			FirstEpoch: g.number("bound", 1) * (g.s.Location(id).FirstEpoch + g.number("reopened", 3)/3),
 		}}}
-	case "bind close":
+	case "record refusal":
 		key := wire.NewKeyedClose(id, nil, g.pick("idempotency key", "k", "l"))
-		return &wire.Command{
-			Kind: &wire.Command_BindClose{BindClose: &wire.BindClose{Session: id, FirstEpoch: g.s.Location(id).FirstEpoch, Key: key}},
-		}
+		return commandOf(&wire.RecordRefusal{Session: id, Key: key, Code: wire.Code_UNKNOWN_SESSION, IsClose: g.rarely("close")})
 	case "trust":
 		version := g.s.Trust().GetVersion() + g.number("version", 2)
 		if g.number("lock out", 1) == 0 {
@@ -458,9 +466,9 @@ func (g *generator) command() *wire.Command {
 	case "claim":
 		return &wire.Command{Kind: &wire.Command_Claim{Claim: &wire.Claim{Session: id, Epoch: epoch, Owner: o}}}
 	case "close":
-		return &wire.Command{Kind: &wire.Command_Close{Close: &wire.CloseSession{Session: id, Epoch: epoch, Owner: o}}}
+		return commandOf(&wire.CloseSession{Session: id, Epoch: epoch, Owner: o, Key: g.optionalKey(id, wire.NewKeyedClose)})
 	case "close unowned":
-		return commandOf(&wire.CloseUnowned{Session: id, Epoch: epoch})
+		return commandOf(&wire.CloseUnowned{Session: id, Epoch: epoch, Key: g.optionalKey(id, wire.NewKeyedClose)})
 	case "assign":
 		return &wire.Command{Kind: &wire.Command_Assign{Assign: &wire.Assign{
 			Session: id, Replaces: epoch, Owner: g.owner(worker), Reason: "why", By: "by", ReturnUs: g.number("return", 1) * second,

@@ -1,6 +1,9 @@
 package store
 
 import (
+	"bytes"
+	"cmp"
+
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/store/state"
 )
@@ -32,22 +35,51 @@ func (w *twin) repeatOf(r *wire.SessionRow, k *wire.KeyedCall) *wire.Result {
 	return nil
 }
 
-// bindClose never meets a full share.
-func (w *twin) bindClose(c *wire.BindClose) *wire.Result {
-	for _, v := range w.records {
-		if v.KeyHigh == c.Key.KeyHigh && v.KeyLow == c.Key.KeyLow {
-			return &wire.Result{Duplicate: true, Epoch: v.FirstEpoch}
-		}
+func (w *twin) record(id string, k *wire.KeyedCall, outcome wire.Code, overdraft bool) {
+	write := &wire.Write{Origin: fromNode(&wire.NodeOrigin{Record: k}), Reply: &wire.Reply{Code: outcome}}
+	w.remember(&wire.SessionRow{Id: id}, write, overdraft)
+	w.account()
+}
+
+// outcomeOf returns the result of a request whose key has a record for all sessions of its id, or nil.
+func (w *twin) outcomeOf(k *wire.KeyedCall) *wire.Result { return w.repeatOf(&wire.SessionRow{}, k) }
+
+func (w *twin) recordRefusal(c *wire.RecordRefusal) *wire.Result {
+	if first := w.outcomeOf(c.Key); first != nil {
+		return first
 	}
-	if c.FirstEpoch != 0 || w.cluster.BytesUsed+128 <= w.cluster.DiskBudget {
-		w.remember(
-			&wire.SessionRow{Id: c.Session, FirstEpoch: c.FirstEpoch},
-			&wire.Write{Origin: fromNode(&wire.NodeOrigin{Record: c.Key}), Reply: &wire.Reply{}},
-			false,
-		)
-		w.account()
+	if w.lacksSpace(128) && !c.IsClose {
+		return code(wire.Code_BUDGET_EXCEEDED)
 	}
-	return &wire.Result{Epoch: c.FirstEpoch}
+	w.record(c.Session, c.Key, c.Code, w.lacksSpace(128))
+	return &wire.Result{}
+}
+
+func (w *twin) close(r *wire.SessionRow, k *wire.KeyedCall) *wire.Result {
+	if w.outcomeOf(k) != nil {
+		return code(wire.Code_IDEMPOTENCY_KEY_REUSED)
+	}
+	w.record(r.Id, k, wire.Code_OK, false)
+	return w.retire(r, wire.Code_SESSION_CLOSED, "session closed")
+}
+
+func (w *twin) openOnce(c *wire.OpenSession) *wire.Result {
+	k := c.GetKeys().GetOwn()
+	first, ended := w.outcomeOf(k), w.closed[c.Session+"\x00"+string(c.Nonce)]
+	switch {
+	case k == nil, bytes.Equal(w.sessions[c.Session].GetOpenNonce(), c.Nonce):
+		return w.open(c)
+	case first != nil:
+		return code(cmp.Or(first.Reply.Code, ended.GetWhy(), wire.Code_SESSION_CLOSED))
+	case w.lacksSpace(128):
+		return code(wire.Code_BUDGET_EXCEEDED)
+	}
+	res := w.open(c)
+	switch res.Code {
+	case wire.Code_OK, wire.Code_SESSION_EXISTS, wire.Code_QUOTA_EXCEEDED:
+		w.record(c.Session, k, res.Code, false)
+	}
+	return res
 }
 
 func (w *twin) entryTime() uint64 { return w.cluster.TimeUs - w.jumped() }

@@ -221,7 +221,7 @@ func (w *twin) command(c *wire.Command) *wire.Result {
 	case *wire.Command_SetWorkerState:
 		return w.setState(k.SetWorkerState)
 	case *wire.Command_Open:
-		return w.open(k.Open)
+		return w.openOnce(k.Open)
 	case *wire.Command_Attach:
 		return w.gated(k.Attach, func(r *wire.SessionRow) *wire.Result { return w.attach(r, k.Attach) })
 	case *wire.Command_Detach:
@@ -241,7 +241,7 @@ func (w *twin) command(c *wire.Command) *wire.Result {
 	case *wire.Command_Ack:
 		return w.gated(k.Ack, func(r *wire.SessionRow) *wire.Result { return w.ack(r, k.Ack) })
 	case *wire.Command_Close:
-		return w.gated(k.Close, func(r *wire.SessionRow) *wire.Result { return w.retire(r, wire.Code_SESSION_CLOSED, "session closed") })
+		return w.gated(k.Close, func(r *wire.SessionRow) *wire.Result { return w.close(r, k.Close.Key) })
 	case *wire.Command_CloseUnowned:
 		return w.closeUnowned(k.CloseUnowned)
 	case *wire.Command_ReportLag:
@@ -292,8 +292,8 @@ func (w *twin) command(c *wire.Command) *wire.Result {
 		}
 	case *wire.Command_SetLimits:
 		return w.setLimits(k.SetLimits)
-	case *wire.Command_BindClose:
-		return w.bindClose(k.BindClose)
+	case *wire.Command_RecordRefusal:
+		return w.recordRefusal(k.RecordRefusal)
 	case *wire.Command_NoteAct:
 		return w.noteAct(k.NoteAct)
 	case *wire.Command_NoteRun:
@@ -545,7 +545,7 @@ func (w *twin) open(c *wire.OpenSession) *wire.Result {
 		return code(old.Why)
 	}
 	refuse := func(why wire.Code) *wire.Result {
-		if c.Again {
+		if c.Again && c.GetKeys().GetOwn() == nil {
 			until := max(c.DeadlineUs, w.cluster.TimeUs+60*second) - w.jumped()
 			w.closed[refusal] = &wire.Closed{Session: c.Session, Nonce: sum[:16], UntilUs: until, Why: why}
 			w.account()
@@ -557,6 +557,8 @@ func (w *twin) open(c *wire.OpenSession) *wire.Result {
 		return &wire.Result{Code: wire.Code_OPEN_TOO_LATE, TimeUs: w.cluster.TimeUs}
 	case w.sessions[c.Session] != nil:
 		return refuse(wire.Code_SESSION_EXISTS)
+	case w.outcomeOf(c.GetKeys().GetCall()) != nil:
+		return code(wire.Code_SESSION_CLOSED)
 	case !w.valid(c.Owner):
 		return code(wire.Code_STALE_INCARNATION)
 	case w.revoked(c.Session, c.Identity, c.IssuedUs):
@@ -1169,8 +1171,9 @@ func (w *twin) closeUnowned(c *wire.CloseUnowned) *wire.Result {
 		res.Code = wire.Code_STALE_EPOCH
 	case w.valid(r.Owner):
 		res.Code = wire.Code_OWNER_VALID
+	case w.close(r, c.Key).Code != wire.Code_OK:
+		res.Code = wire.Code_IDEMPOTENCY_KEY_REUSED
 	default:
-		w.retire(r, wire.Code_SESSION_CLOSED, "session closed")
 		res.After = w.cluster.Position
 	}
 	return res

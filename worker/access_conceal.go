@@ -14,14 +14,14 @@ import (
 
 const concealedText = "the handler has failed; the logs of node and app have the reason"
 
-// isConfidential reports whether users must not get the text of an error with this code.
-func isConfidential(code wire.Code) bool {
+// IsConfidential reports whether users must not get the text of an error with this code.
+func IsConfidential(code wire.Code) bool {
 	return code == wire.Code_HANDLER_ERROR || code == wire.Code_HANDLER_PANIC
 }
 
 // conceals reports whether the client must not get the text of an error with this code.
 func (a *attachment) conceals(code wire.Code) bool {
-	return isConfidential(code) && a.permission != wire.Permission_PERMISSION_INTERNAL
+	return IsConfidential(code) && a.permission != wire.Permission_PERMISSION_INTERNAL
 }
 
 // concealFrame removes a confidential text from a response, or from the end of a stream.
@@ -36,7 +36,7 @@ func (a *attachment) concealFrame(f *wire.ServerFrame) {
 
 // concealReply returns the reply to a node's call or query as its caller may see it. It does not modify its argument.
 func (r *request) concealReply(reply *wire.Reply) *wire.Reply {
-	if !isConfidential(reply.GetCode()) || r.external == nil || r.external.caller.GetBackend() || r.isInternal() {
+	if !IsConfidential(reply.GetCode()) || r.external == nil || r.external.caller.GetBackend() || r.isInternal() {
 		return reply
 	}
 	return &wire.Reply{Seq: reply.Seq, Code: reply.Code, Message: concealedText, Replayed: reply.Replayed}

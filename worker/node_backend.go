@@ -51,7 +51,7 @@ func (b Backend) Serve(ctx context.Context, from string, f *wire.CallReq) (*wire
 		}
 		return q.serve(ctx)
 	}
-	return &wire.CallResp{}, b.serveClose(ctx, sum.ID, f.Life())
+	return &wire.CallResp{}, b.serveClose(ctx, sum.ID, f.Life(), f.GetCloseKey())
 }
 
 // isOwner reports whether the argument names this worker and its current incarnation.
@@ -139,22 +139,22 @@ func (b Backend) await(ctx context.Context, done <-chan struct{}) error {
 // serveClose closes a session, unless its id now belongs to another session than the one that the wire.Life names. The
 // owner itself proposes the Close command, so that it has stopped answering queries under its lease by the time the
 // caller gets the response.
-func (b Backend) serveClose(ctx context.Context, id string, life wire.Life) error {
+func (b Backend) serveClose(ctx context.Context, id string, life wire.Life, key *wire.KeyedCall) error {
 	loc := b.w.router.LocalLocation(id)
 	if !loc.Life().IsSameSession(life) || !b.w.isOwner(loc.GetOwner()) {
 		return errNotOwner
 	}
-	done, closed := make(chan struct{}), false
+	cmd := &wire.CloseSession{Session: id, Epoch: loc.GetEpoch(), Owner: loc.GetOwner(), Key: key}
+	done, code := make(chan struct{}), wire.Code_RETRY
 	b.w.withSession(id, func(s *session) {
 		s.enqueueOp(op{
 			refuse: func() { close(done) },
-			build: func(*session) []*wire.Command {
-				return []*wire.Command{
-					{Kind: &wire.Command_Close{Close: &wire.CloseSession{Session: id, Epoch: loc.GetEpoch(), Owner: loc.GetOwner()}}},
-				}
-			},
+			build:  func(*session) []*wire.Command { return []*wire.Command{{Kind: &wire.Command_Close{Close: cmd}}} },
 			done: func(s *session, res []*wire.Result, err error) {
-				if closed = err == nil && res[0].GetCode() == wire.Code_OK; closed {
+				if err == nil {
+					code = res[0].GetCode()
+				}
+				if code == wire.Code_OK {
 					s.deactivate(wire.Code_SESSION_CLOSED, "the application has closed the session")
 				}
 				close(done)
@@ -164,8 +164,11 @@ func (b Backend) serveClose(ctx context.Context, id string, life wire.Life) erro
 	if err := b.await(ctx, done); err != nil {
 		return err
 	}
-	if !closed {
-		return errNotOwner
+	switch code {
+	case wire.Code_OK:
+		return nil
+	case wire.Code_IDEMPOTENCY_KEY_REUSED:
+		return wire.ErrCloseAnswered
 	}
-	return nil
+	return errNotOwner
 }

@@ -201,6 +201,9 @@ func (l *callList) finish(b *batch, r *request, res *wire.Result, err error) {
 	}
 	switch code := wire.CodeOf(err); {
 	case err == nil:
+		if r.external != nil && r.external.recordsError && !res.GetDuplicate() {
+			l.resp.RecordedErrors = append(l.resp.RecordedErrors, r.seq)
+		}
 		l.addReply(r.concealReply(res.GetReply()))
 	case err == errNotServed, code == wire.Code_REPLY_CACHE_FULL:
 		l.end(errNotOwner)

@@ -20,8 +20,9 @@ type externalCall struct {
 	joinRefusal *wire.Error
 
 	// The following fields describe the request's latest run.
-	admitted bool // the caller has access to the session
-	isNew    bool // the idempotency key was not used before, so the reply must be recorded
+	admitted     bool // the caller has access to the session
+	isNew        bool // the idempotency key was not used before, so the reply must be recorded
+	recordsError bool // the Write records an error under the idempotency key
 }
 
 // setExternalCaller marks a node's request as made for a caller outside the cluster, such as an HTTP client. Middleware
@@ -152,10 +153,11 @@ func (x *externalCall) completeOrigin(from *wire.NodeOrigin, reply *wire.Reply) 
 	if x.isNew && !from.GetRefused() && isFinalOutcome(reply.GetCode()) {
 		from.Record = x.keyed
 	}
+	x.recordsError = from.Record != nil && reply.GetCode() != wire.Code_OK
 }
 
-// isFinalOutcome reports whether a reply with this code is recorded under the call's idempotency key, so that a repeat
-// gets the same reply. After the other codes nothing has changed, and a repeat runs the handler.
+// isFinalOutcome reports whether a reply with this code is recorded in the call's Write, so that a repeat
+// gets the same reply. After the other codes nothing has changed. The gateway records those that its caller must not retry.
 func isFinalOutcome(code wire.Code) bool {
 	switch code {
 	case wire.Code_DEADLINE_EXCEEDED, wire.Code_CANCELLED, wire.Code_UNKNOWN_METHOD, wire.Code_PERMISSION_DENIED,

@@ -28,7 +28,7 @@ func TestAPI(t *testing.T) {
 	}{
 		{"sessions", testSessions}, {"calls", testCalls}, {"keys", testKeys}, {"malformed", testMalformed}, {"origins", testOrigins},
 		{"tokens", testAPITokens}, {"tickets", testTickets}, {"pages open", testPagesOpen}, {"listen tokens", testListenTokens},
-		{"pushes", testPushes}, {"gaps", testGaps}, {"lives", testLives}, {"user rate", testUserRate},
+		{"pushes", testPushes}, {"gaps", testGaps}, {"lives", testLives}, {"late copies", testLateCopies}, {"user rate", testUserRate},
 		{"logins", testLogins}, {"lists", testLists}, {"open tokens", testOpenTokens}, {"revocations", testRevocations},
 		{"create", testCreate}, {"listeners restart the TTL", testEventStreamRestartsTheTTL},
 		{"listings", testListings}, {"slow queries", testSlowQueries}, {"stop", testStop},

@@ -52,3 +52,40 @@ func testLives(t *testing.T, b client) {
 	page.expect("204", "DELETE room", "")
 	key(open(2), "add").expect("200 1", "POST room/calls/add", "")
 }
+
+// R5: a copy of a request that has had its final answer has no effect, also if the reason for that answer is gone.
+func testLateCopies(t *testing.T, b client) {
+	const open, create, destroy, add = "PUT %s", "POST %s/calls/add?open", "DELETE %s", "POST %s/calls/add"
+	ada := b.user("ada")
+	for i, row := range []struct {
+		name                     string
+		caller                   client
+		before, request, between string // only request has a key
+		answer, again, counter   string
+	}{
+		{"a write that has found no session", b, "", add, create, "404 unknown_session", "404 unknown_session", "200 1"},
+		{"a write whose session has ended since", b, open, add, destroy, "200 1", "200 1", "404 session_closed"},
+		{"a write that has opened its session", b, "", create, destroy, "200 1", "200 1", "404 session_closed"},
+		{"a write that could have opened it", b, open, create, destroy, "200 1", "200 1", "404 session_closed"},
+		{"a user's write that could have opened it", ada, create, create, destroy, "200 2", "404 session_closed", "404 session_closed"},
+		{"an open that has found a session", b, open, open, destroy, "200", "200", "404 session_closed"},
+		{"a close that has found none", b, "", destroy, create, "404 unknown_session", "404 unknown_session", "200 1"},
+		{"a close that has found one", b, open, destroy, create, "204", "204", "200 1"},
+		{"an unknown method", b, open, "POST %s/calls/new?open", destroy, "404 unknown_method", "404 unknown_method", "404 session_closed"},
+	} {
+		t.Log(row.name)
+		id := fmt.Sprint("doc:late", i)
+		do := func(request string) {
+			if status := map[string]string{open: "201", create: "200", destroy: "204"}[request]; status != "" {
+				row.caller.expect(status, fmt.Sprintf(request, id), "")
+			}
+		}
+		keyed := row.caller.with("Idempotency-Key", "k")
+		do(row.before)
+		keyed.expect(row.answer, fmt.Sprintf(row.request, id), "")
+		do(row.between)
+		b.as("unknown").at(1).expect("401 token_unknown", "GET "+id+"/keys/n", "") // the node catches up
+		keyed.at(1).expect(row.again, fmt.Sprintf(row.request, id), "")
+		b.expect(row.counter, "GET "+id+"/keys/n", "")
+	}
+}

@@ -40,6 +40,10 @@ func (a authenticator) checkLogin(ctx context.Context, q *request, r *http.Reque
 			req.Opener = []byte(rand.Text())
 		}
 	}
+	if req.Opener != nil && q.key != "" {
+		user := (&access{grant: g, secretHash: loginSecretHash}).external()
+		req.Keys = &wire.OpenKeys{Own: wire.NewKeyedOpen(q.session, user, q.key), Call: q.keyOfCall(user, "", nil)}
+	}
 	loc, err := a.cfg.Logins.Admit(ctx, req)
 	if err != nil {
 		return c, err

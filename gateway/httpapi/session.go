@@ -111,6 +111,9 @@ func (x *exchange) openSession(o backend.SessionOptions, opener *ingress.Admissi
 	if nonce == nil && x.key != "" {
 		nonce = wire.NonceOfKey(x.session, x.who.external(), x.key)
 	}
+	if x.key != "" {
+		opener.Keys = &wire.OpenKeys{Own: wire.NewKeyedOpen(x.session, x.who.external(), x.key)}
+	}
 	_, secret, err := x.api.cfg.Sessions.OpenSessionFor(x.ctx, o, opener, nonce)
 	if err == nil {
 		x.writeJSON(http.StatusCreated, openedBody{x.session, ticket{x.session, secret}.String()})
@@ -165,7 +168,11 @@ func (x *exchange) withSession(use func() error) error {
 	if !isGone(err) || !x.mayOpen() {
 		return err
 	}
-	_, _, err = x.api.cfg.Sessions.OpenSessionFor(x.ctx, backend.SessionOptions{ID: x.session}, &ingress.Admission{Token: x.who.token}, nil)
+	opener := &ingress.Admission{Token: x.who.token}
+	if x.key != "" {
+		opener.Keys = &wire.OpenKeys{Call: x.keyOfCall(x.who.external(), "", nil)}
+	}
+	_, _, err = x.api.cfg.Sessions.OpenSessionFor(x.ctx, backend.SessionOptions{ID: x.session}, opener, nil)
 	if err != nil && wire.CodeOf(err) != wire.Code_SESSION_EXISTS {
 		return err
 	}
@@ -211,6 +218,10 @@ func (x *exchange) call(method string, payload []byte) ([]byte, error) {
 		}
 		return err
 	})
+	if x.key != "" && isFinalRefusal(err) && !resp.IsErrorRecorded {
+		record := &wire.RecordRefusal{Key: x.keyOfCall(req.Caller, method, payload), Message: wire.AsError(err).Message}
+		resp.Payload, err = x.recordRefusal(record, err)
+	}
 	x.setRetryAfter(err)
 	x.nameOwner(resp.Owner)
 	if resp.Replayed {

@@ -23,6 +23,9 @@ const (
 	BackendOverdraftBytes = 16 << 20
 )
 
+// ErrCloseAnswered means that a close has had no effect, because another copy of its request has an outcome.
+var ErrCloseAnswered = Errorf(Code_IDEMPOTENCY_KEY_REUSED, "an earlier close had this idempotency key: use a new key")
+
 // NewKeyedCall returns the hashes of a call that has an idempotency key. The hashes that separate
 // credentials are cryptographic. The digest is not: it only detects a caller's own mistakes.
 func NewKeyedCall(session string, c *NodeCall) *KeyedCall {
@@ -52,7 +55,17 @@ func NewKeyedCall(session string, c *NodeCall) *KeyedCall {
 // share, so that calls cannot keep a session from being closed.
 func NewKeyedClose(session string, caller *ExternalCaller, key string) *KeyedCall {
 	k := NewKeyedCall(session, &NodeCall{Caller: caller, Key: "\x00" + key}) // no key contains a zero byte
-	return &KeyedCall{KeyHigh: k.KeyHigh, KeyLow: k.KeyLow, Share: ^k.Share | shareOfBackend}
+	return &KeyedCall{KeyHigh: k.KeyHigh, KeyLow: k.KeyLow, Share: ShareOfCloses(k.Share)}
+}
+
+// ShareOfCloses returns the share for the closes of the caller that has the given share. For an API token, it also maps
+// the result back.
+func ShareOfCloses(share uint64) uint64 { return ^share | shareOfBackend }
+
+// NewKeyedOpen returns the hashes of an open that has an idempotency key. Opens have their own keys.
+func NewKeyedOpen(session string, caller *ExternalCaller, key string) *KeyedCall {
+	k := NewKeyedCall(session, &NodeCall{Caller: caller, Key: "\x00\x00" + key})
+	return &KeyedCall{KeyHigh: k.KeyHigh, KeyLow: k.KeyLow, Share: k.Share}
 }
 
 // NonceOfKey returns the nonce of an open that has an idempotency key.

@@ -12,10 +12,13 @@ import (
 
 const (
 	// FeatureLevel is the highest feature level that this build can read.
-	FeatureLevel = 4
+	FeatureLevel = 5
 	// OldestLevel is the lowest feature level that this build can read. The code for lower levels is gone, so this build
 	// would apply their log entries with other results.
-	OldestLevel = 4
+	OldestLevel = 5
+	// OldestBackupLevel is the lowest feature level of a full backup that this build can restore. Such a backup has rows
+	// and no log entries, and rows only grow.
+	OldestBackupLevel = 4
 )
 
 // ErrLevelTooOld is wrapped by the errors of CheckOldestLevel.
@@ -27,17 +30,25 @@ func CheckOldestLevel(subject string, level uint32) error {
 	if level == 0 || level >= OldestLevel {
 		return nil
 	}
+	advice := "use the release that wrote it"
+	if level >= OldestBackupLevel {
+		advice = "stop your clients, run `baton snapshot save` with the release that wrote it, and restore that file with this build"
+	}
 	return Errorf(
 		Code_WRONG_VERSION,
-		"%s has feature level %d, which is %w (the oldest supported level is %d): use the release that wrote it",
-		subject, level, ErrLevelTooOld, OldestLevel,
+		"%s has feature level %d, which is %w (the oldest supported level is %d): %s",
+		subject, level, ErrLevelTooOld, OldestLevel, advice,
 	)
 }
 
-// fieldLevels holds the level of each field that was added to the message of a command after OldestLevel. A node refuses
+// fieldLevels holds the level of each field that was added to the message of a command since the last release. A node refuses
 // to propose a command that has a field above the cluster's level. A new command declares its level in package store
 // instead. A key looks like "baton.wire.v1.Write.listing".
-var fieldLevels = map[protoreflect.FullName]uint32{}
+var fieldLevels = map[protoreflect.FullName]uint32{
+	"baton.wire.v1.OpenSession.keys": 5,
+	"baton.wire.v1.CloseSession.key": 5,
+	"baton.wire.v1.CloseUnowned.key": 5,
+}
 
 // CheckLevel returns UPGRADE_NOT_FINAL if a command has a field that a cluster of the given level must
 // not write.

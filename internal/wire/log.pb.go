@@ -904,7 +904,6 @@ type Command struct {
 	//	*Command_FenceCell
 	//	*Command_ReconcileCell
 	//	*Command_PurgeSessions
-	//	*Command_BindClose
 	//	*Command_Sleep
 	//	*Command_ExportUnowned
 	//	*Command_CopyItems
@@ -919,6 +918,7 @@ type Command struct {
 	//	*Command_BeginErasure
 	//	*Command_SweepErasure
 	//	*Command_RenewSession
+	//	*Command_RecordRefusal
 	Kind          isCommand_Kind `protobuf_oneof:"kind"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1523,15 +1523,6 @@ func (x *Command) GetPurgeSessions() *PurgeSessions {
 	return nil
 }
 
-func (x *Command) GetBindClose() *BindClose {
-	if x != nil {
-		if x, ok := x.Kind.(*Command_BindClose); ok {
-			return x.BindClose
-		}
-	}
-	return nil
-}
-
 func (x *Command) GetSleep() *Sleep {
 	if x != nil {
 		if x, ok := x.Kind.(*Command_Sleep); ok {
@@ -1653,6 +1644,15 @@ func (x *Command) GetRenewSession() *RenewSession {
 	if x != nil {
 		if x, ok := x.Kind.(*Command_RenewSession); ok {
 			return x.RenewSession
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetRecordRefusal() *RecordRefusal {
+	if x != nil {
+		if x, ok := x.Kind.(*Command_RecordRefusal); ok {
+			return x.RecordRefusal
 		}
 	}
 	return nil
@@ -1914,10 +1914,6 @@ type Command_PurgeSessions struct {
 	PurgeSessions *PurgeSessions `protobuf:"bytes,572,opt,name=purge_sessions,json=purgeSessions,proto3,oneof"`
 }
 
-type Command_BindClose struct {
-	BindClose *BindClose `protobuf:"bytes,600,opt,name=bind_close,json=bindClose,proto3,oneof"`
-}
-
 type Command_Sleep struct {
 	Sleep *Sleep `protobuf:"bytes,601,opt,name=sleep,proto3,oneof"`
 }
@@ -1972,6 +1968,10 @@ type Command_SweepErasure struct {
 
 type Command_RenewSession struct {
 	RenewSession *RenewSession `protobuf:"bytes,640,opt,name=renew_session,json=renewSession,proto3,oneof"`
+}
+
+type Command_RecordRefusal struct {
+	RecordRefusal *RecordRefusal `protobuf:"bytes,641,opt,name=record_refusal,json=recordRefusal,proto3,oneof"`
 }
 
 func (*Command_InitCluster) isCommand_Kind() {}
@@ -2100,8 +2100,6 @@ func (*Command_ReconcileCell) isCommand_Kind() {}
 
 func (*Command_PurgeSessions) isCommand_Kind() {}
 
-func (*Command_BindClose) isCommand_Kind() {}
-
 func (*Command_Sleep) isCommand_Kind() {}
 
 func (*Command_ExportUnowned) isCommand_Kind() {}
@@ -2130,6 +2128,8 @@ func (*Command_SweepErasure) isCommand_Kind() {}
 
 func (*Command_RenewSession) isCommand_Kind() {}
 
+func (*Command_RecordRefusal) isCommand_Kind() {}
+
 // Result is the outcome of one command. A refusal is a code, and is the same on every
 // replica.
 type Result struct {
@@ -2145,13 +2145,13 @@ type Result struct {
 	Digest uint64 `protobuf:"varint,5,opt,name=digest,proto3" json:"digest,omitempty"`
 	// True if the command had already taken effect.
 	Duplicate bool `protobuf:"varint,6,opt,name=duplicate,proto3" json:"duplicate,omitempty"`
-	// Write, Cancel: the reply on record.
+	// Write, Cancel, and a duplicate RecordRefusal: the reply on record.
 	Reply *Reply `protobuf:"bytes,7,opt,name=reply,proto3" json:"reply,omitempty"`
 	// Open, Attach, Claim, CommitPivot within a cell, ImportSessions of a live session: the session after the command.
 	// It is partial if the session is large.
 	Row *SessionRow `protobuf:"bytes,8,opt,name=row,proto3" json:"row,omitempty"`
 	// RegisterWorker: the incarnation. Open, Assign, CommitPivot: the epoch.
-	// RotateKeys: the generation. NoteAct, BindClose: the session's first epoch.
+	// RotateKeys: the generation. NoteAct: the session's first epoch.
 	Epoch uint64 `protobuf:"varint,9,opt,name=epoch,proto3" json:"epoch,omitempty"`
 	// BeginMigration, CommitPivot, AbortMigration, EndMigration.
 	Migration *Migration `protobuf:"bytes,10,opt,name=migration,proto3" json:"migration,omitempty"`
@@ -3215,8 +3215,9 @@ type OpenSession struct {
 	// all copies get it.
 	Again bool `protobuf:"varint,700,opt,name=again,proto3" json:"again,omitempty"`
 	// token names the API token of the back end that opens the session, whose quota applies.
-	Token         string `protobuf:"bytes,712,opt,name=token,proto3" json:"token,omitempty"`
-	IsNew         bool   `protobuf:"varint,720,opt,name=is_new,json=isNew,proto3" json:"is_new,omitempty"` // as in SessionRow
+	Token         string    `protobuf:"bytes,712,opt,name=token,proto3" json:"token,omitempty"`
+	IsNew         bool      `protobuf:"varint,720,opt,name=is_new,json=isNew,proto3" json:"is_new,omitempty"` // as in SessionRow
+	Keys          *OpenKeys `protobuf:"bytes,9,opt,name=keys,proto3" json:"keys,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3342,6 +3343,13 @@ func (x *OpenSession) GetIsNew() bool {
 		return x.IsNew
 	}
 	return false
+}
+
+func (x *OpenSession) GetKeys() *OpenKeys {
+	if x != nil {
+		return x.Keys
+	}
+	return nil
 }
 
 // Attach attaches a client instance under the given attachment number of the session's
@@ -6739,10 +6747,12 @@ func (x *Ack) GetPushAck() uint64 {
 }
 
 type CloseSession struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Session       string                 `protobuf:"bytes,1,opt,name=session,proto3" json:"session,omitempty"`
-	Epoch         uint64                 `protobuf:"varint,2,opt,name=epoch,proto3" json:"epoch,omitempty"`
-	Owner         *Owner                 `protobuf:"bytes,3,opt,name=owner,proto3" json:"owner,omitempty"`
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Session string                 `protobuf:"bytes,1,opt,name=session,proto3" json:"session,omitempty"`
+	Epoch   uint64                 `protobuf:"varint,2,opt,name=epoch,proto3" json:"epoch,omitempty"`
+	Owner   *Owner                 `protobuf:"bytes,3,opt,name=owner,proto3" json:"owner,omitempty"`
+	// key is optional; see NewKeyedClose. If it has an outcome already, the close fails with IDEMPOTENCY_KEY_REUSED.
+	Key           *KeyedCall `protobuf:"bytes,4,opt,name=key,proto3" json:"key,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6789,6 +6799,13 @@ func (x *CloseSession) GetEpoch() uint64 {
 func (x *CloseSession) GetOwner() *Owner {
 	if x != nil {
 		return x.Owner
+	}
+	return nil
+}
+
+func (x *CloseSession) GetKey() *KeyedCall {
+	if x != nil {
+		return x.Key
 	}
 	return nil
 }
@@ -6856,6 +6873,7 @@ type CloseUnowned struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Session       string                 `protobuf:"bytes,1,opt,name=session,proto3" json:"session,omitempty"`
 	Epoch         uint64                 `protobuf:"varint,2,opt,name=epoch,proto3" json:"epoch,omitempty"`
+	Key           *KeyedCall             `protobuf:"bytes,3,opt,name=key,proto3" json:"key,omitempty"` // as in CloseSession
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6897,6 +6915,13 @@ func (x *CloseUnowned) GetEpoch() uint64 {
 		return x.Epoch
 	}
 	return 0
+}
+
+func (x *CloseUnowned) GetKey() *KeyedCall {
+	if x != nil {
+		return x.Key
+	}
+	return nil
 }
 
 // BeginRestore begins to restore a session from a backup, and returns the restore's number in Result.current and the
@@ -7283,31 +7308,35 @@ func (x *EndRestore) GetImported() bool {
 	return false
 }
 
-// BindClose binds an idempotency key to the session that a close is meant for, unless the key is bound already.
-// Result.epoch is the first epoch to which the key is bound. Refusals: BAD_REQUEST, TOO_MANY_KEYS, OTHER_CELL.
-type BindClose struct {
+// RecordRefusal makes a refusal the outcome of a request with an idempotency key. If the key has an outcome already, the
+// result is a duplicate with that reply. Refusals: BAD_REQUEST, OTHER_CELL, IDEMPOTENCY_KEY_REUSED, TOO_MANY_KEYS,
+// BUDGET_EXCEEDED.
+type RecordRefusal struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Session       string                 `protobuf:"bytes,1,opt,name=session,proto3" json:"session,omitempty"`
-	FirstEpoch    uint64                 `protobuf:"varint,2,opt,name=first_epoch,json=firstEpoch,proto3" json:"first_epoch,omitempty"` // 0: no session had the id
-	Key           *KeyedCall             `protobuf:"bytes,3,opt,name=key,proto3" json:"key,omitempty"`                                  // see NewKeyedClose
+	FirstEpoch    uint64                 `protobuf:"varint,2,opt,name=first_epoch,json=firstEpoch,proto3" json:"first_epoch,omitempty"` // of the session that a page has access to; 0 for a back end
+	Key           *KeyedCall             `protobuf:"bytes,3,opt,name=key,proto3" json:"key,omitempty"`
+	Code          Code                   `protobuf:"varint,4,opt,name=code,proto3,enum=baton.wire.v1.Code" json:"code,omitempty"`
+	Message       string                 `protobuf:"bytes,5,opt,name=message,proto3" json:"message,omitempty"`
+	IsClose       bool                   `protobuf:"varint,6,opt,name=is_close,json=isClose,proto3" json:"is_close,omitempty"` // the request is a close, so the record may exceed the limits
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *BindClose) Reset() {
-	*x = BindClose{}
+func (x *RecordRefusal) Reset() {
+	*x = RecordRefusal{}
 	mi := &file_wire_log_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *BindClose) String() string {
+func (x *RecordRefusal) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*BindClose) ProtoMessage() {}
+func (*RecordRefusal) ProtoMessage() {}
 
-func (x *BindClose) ProtoReflect() protoreflect.Message {
+func (x *RecordRefusal) ProtoReflect() protoreflect.Message {
 	mi := &file_wire_log_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
@@ -7319,23 +7348,94 @@ func (x *BindClose) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-func (x *BindClose) GetSession() string {
+func (x *RecordRefusal) GetSession() string {
 	if x != nil {
 		return x.Session
 	}
 	return ""
 }
 
-func (x *BindClose) GetFirstEpoch() uint64 {
+func (x *RecordRefusal) GetFirstEpoch() uint64 {
 	if x != nil {
 		return x.FirstEpoch
 	}
 	return 0
 }
 
-func (x *BindClose) GetKey() *KeyedCall {
+func (x *RecordRefusal) GetKey() *KeyedCall {
 	if x != nil {
 		return x.Key
+	}
+	return nil
+}
+
+func (x *RecordRefusal) GetCode() Code {
+	if x != nil {
+		return x.Code
+	}
+	return Code_OK
+}
+
+func (x *RecordRefusal) GetMessage() string {
+	if x != nil {
+		return x.Message
+	}
+	return ""
+}
+
+func (x *RecordRefusal) GetIsClose() bool {
+	if x != nil {
+		return x.IsClose
+	}
+	return false
+}
+
+// OpenKeys has the idempotency keys of an Open. Each may be missing.
+type OpenKeys struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// own is the key under which the Open's outcome is recorded; see NewKeyedOpen.
+	Own *KeyedCall `protobuf:"bytes,1,opt,name=own,proto3" json:"own,omitempty"`
+	// call is the key of the call that needs the session. If that call has an outcome, the Open fails with SESSION_CLOSED.
+	Call          *KeyedCall `protobuf:"bytes,2,opt,name=call,proto3" json:"call,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *OpenKeys) Reset() {
+	*x = OpenKeys{}
+	mi := &file_wire_log_proto_msgTypes[63]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *OpenKeys) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*OpenKeys) ProtoMessage() {}
+
+func (x *OpenKeys) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[63]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *OpenKeys) GetOwn() *KeyedCall {
+	if x != nil {
+		return x.Own
+	}
+	return nil
+}
+
+func (x *OpenKeys) GetCall() *KeyedCall {
+	if x != nil {
+		return x.Call
 	}
 	return nil
 }
@@ -7358,7 +7458,7 @@ type Assign struct {
 
 func (x *Assign) Reset() {
 	*x = Assign{}
-	mi := &file_wire_log_proto_msgTypes[63]
+	mi := &file_wire_log_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7370,7 +7470,7 @@ func (x *Assign) String() string {
 func (*Assign) ProtoMessage() {}
 
 func (x *Assign) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[63]
+	mi := &file_wire_log_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7445,7 +7545,7 @@ type Inherit struct {
 
 func (x *Inherit) Reset() {
 	*x = Inherit{}
-	mi := &file_wire_log_proto_msgTypes[64]
+	mi := &file_wire_log_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7457,7 +7557,7 @@ func (x *Inherit) String() string {
 func (*Inherit) ProtoMessage() {}
 
 func (x *Inherit) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[64]
+	mi := &file_wire_log_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7518,7 +7618,7 @@ type Expire struct {
 
 func (x *Expire) Reset() {
 	*x = Expire{}
-	mi := &file_wire_log_proto_msgTypes[65]
+	mi := &file_wire_log_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7530,7 +7630,7 @@ func (x *Expire) String() string {
 func (*Expire) ProtoMessage() {}
 
 func (x *Expire) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[65]
+	mi := &file_wire_log_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7586,7 +7686,7 @@ type BeginMigration struct {
 
 func (x *BeginMigration) Reset() {
 	*x = BeginMigration{}
-	mi := &file_wire_log_proto_msgTypes[66]
+	mi := &file_wire_log_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7598,7 +7698,7 @@ func (x *BeginMigration) String() string {
 func (*BeginMigration) ProtoMessage() {}
 
 func (x *BeginMigration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[66]
+	mi := &file_wire_log_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7711,7 +7811,7 @@ type Label struct {
 
 func (x *Label) Reset() {
 	*x = Label{}
-	mi := &file_wire_log_proto_msgTypes[67]
+	mi := &file_wire_log_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7723,7 +7823,7 @@ func (x *Label) String() string {
 func (*Label) ProtoMessage() {}
 
 func (x *Label) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[67]
+	mi := &file_wire_log_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7764,7 +7864,7 @@ type CommitPivot struct {
 
 func (x *CommitPivot) Reset() {
 	*x = CommitPivot{}
-	mi := &file_wire_log_proto_msgTypes[68]
+	mi := &file_wire_log_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7776,7 +7876,7 @@ func (x *CommitPivot) String() string {
 func (*CommitPivot) ProtoMessage() {}
 
 func (x *CommitPivot) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[68]
+	mi := &file_wire_log_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7842,7 +7942,7 @@ type BatchedPivot struct {
 
 func (x *BatchedPivot) Reset() {
 	*x = BatchedPivot{}
-	mi := &file_wire_log_proto_msgTypes[69]
+	mi := &file_wire_log_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7854,7 +7954,7 @@ func (x *BatchedPivot) String() string {
 func (*BatchedPivot) ProtoMessage() {}
 
 func (x *BatchedPivot) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[69]
+	mi := &file_wire_log_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7903,7 +8003,7 @@ type AbortMigration struct {
 
 func (x *AbortMigration) Reset() {
 	*x = AbortMigration{}
-	mi := &file_wire_log_proto_msgTypes[70]
+	mi := &file_wire_log_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7915,7 +8015,7 @@ func (x *AbortMigration) String() string {
 func (*AbortMigration) ProtoMessage() {}
 
 func (x *AbortMigration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[70]
+	mi := &file_wire_log_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7951,7 +8051,7 @@ type EndMigration struct {
 
 func (x *EndMigration) Reset() {
 	*x = EndMigration{}
-	mi := &file_wire_log_proto_msgTypes[71]
+	mi := &file_wire_log_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7963,7 +8063,7 @@ func (x *EndMigration) String() string {
 func (*EndMigration) ProtoMessage() {}
 
 func (x *EndMigration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[71]
+	mi := &file_wire_log_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8010,7 +8110,7 @@ type MoveIdle struct {
 
 func (x *MoveIdle) Reset() {
 	*x = MoveIdle{}
-	mi := &file_wire_log_proto_msgTypes[72]
+	mi := &file_wire_log_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8022,7 +8122,7 @@ func (x *MoveIdle) String() string {
 func (*MoveIdle) ProtoMessage() {}
 
 func (x *MoveIdle) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[72]
+	mi := &file_wire_log_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8089,7 +8189,7 @@ type Sleep struct {
 
 func (x *Sleep) Reset() {
 	*x = Sleep{}
-	mi := &file_wire_log_proto_msgTypes[73]
+	mi := &file_wire_log_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8101,7 +8201,7 @@ func (x *Sleep) String() string {
 func (*Sleep) ProtoMessage() {}
 
 func (x *Sleep) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[73]
+	mi := &file_wire_log_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8152,7 +8252,7 @@ type ReportDisk struct {
 
 func (x *ReportDisk) Reset() {
 	*x = ReportDisk{}
-	mi := &file_wire_log_proto_msgTypes[74]
+	mi := &file_wire_log_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8164,7 +8264,7 @@ func (x *ReportDisk) String() string {
 func (*ReportDisk) ProtoMessage() {}
 
 func (x *ReportDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[74]
+	mi := &file_wire_log_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8201,7 +8301,7 @@ type ReportLag struct {
 
 func (x *ReportLag) Reset() {
 	*x = ReportLag{}
-	mi := &file_wire_log_proto_msgTypes[75]
+	mi := &file_wire_log_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8213,7 +8313,7 @@ func (x *ReportLag) String() string {
 func (*ReportLag) ProtoMessage() {}
 
 func (x *ReportLag) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[75]
+	mi := &file_wire_log_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8251,7 +8351,7 @@ type ReportApps struct {
 
 func (x *ReportApps) Reset() {
 	*x = ReportApps{}
-	mi := &file_wire_log_proto_msgTypes[76]
+	mi := &file_wire_log_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8263,7 +8363,7 @@ func (x *ReportApps) String() string {
 func (*ReportApps) ProtoMessage() {}
 
 func (x *ReportApps) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[76]
+	mi := &file_wire_log_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8305,7 +8405,7 @@ type ReadMarker struct {
 
 func (x *ReadMarker) Reset() {
 	*x = ReadMarker{}
-	mi := &file_wire_log_proto_msgTypes[77]
+	mi := &file_wire_log_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8317,7 +8417,7 @@ func (x *ReadMarker) String() string {
 func (*ReadMarker) ProtoMessage() {}
 
 func (x *ReadMarker) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[77]
+	mi := &file_wire_log_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8344,7 +8444,7 @@ type Locate struct {
 
 func (x *Locate) Reset() {
 	*x = Locate{}
-	mi := &file_wire_log_proto_msgTypes[78]
+	mi := &file_wire_log_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8356,7 +8456,7 @@ func (x *Locate) String() string {
 func (*Locate) ProtoMessage() {}
 
 func (x *Locate) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[78]
+	mi := &file_wire_log_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8382,7 +8482,7 @@ type Tick struct {
 
 func (x *Tick) Reset() {
 	*x = Tick{}
-	mi := &file_wire_log_proto_msgTypes[79]
+	mi := &file_wire_log_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8394,7 +8494,7 @@ func (x *Tick) String() string {
 func (*Tick) ProtoMessage() {}
 
 func (x *Tick) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[79]
+	mi := &file_wire_log_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8425,7 +8525,7 @@ type SyncTime struct {
 
 func (x *SyncTime) Reset() {
 	*x = SyncTime{}
-	mi := &file_wire_log_proto_msgTypes[80]
+	mi := &file_wire_log_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8437,7 +8537,7 @@ func (x *SyncTime) String() string {
 func (*SyncTime) ProtoMessage() {}
 
 func (x *SyncTime) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[80]
+	mi := &file_wire_log_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8502,7 +8602,7 @@ type Pace struct {
 
 func (x *Pace) Reset() {
 	*x = Pace{}
-	mi := &file_wire_log_proto_msgTypes[81]
+	mi := &file_wire_log_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8514,7 +8614,7 @@ func (x *Pace) String() string {
 func (*Pace) ProtoMessage() {}
 
 func (x *Pace) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[81]
+	mi := &file_wire_log_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8559,7 +8659,7 @@ type PlannedMove struct {
 
 func (x *PlannedMove) Reset() {
 	*x = PlannedMove{}
-	mi := &file_wire_log_proto_msgTypes[82]
+	mi := &file_wire_log_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8571,7 +8671,7 @@ func (x *PlannedMove) String() string {
 func (*PlannedMove) ProtoMessage() {}
 
 func (x *PlannedMove) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[82]
+	mi := &file_wire_log_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8626,7 +8726,7 @@ type StartJob struct {
 
 func (x *StartJob) Reset() {
 	*x = StartJob{}
-	mi := &file_wire_log_proto_msgTypes[83]
+	mi := &file_wire_log_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8638,7 +8738,7 @@ func (x *StartJob) String() string {
 func (*StartJob) ProtoMessage() {}
 
 func (x *StartJob) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[83]
+	mi := &file_wire_log_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8747,7 +8847,7 @@ type UpdateJob struct {
 
 func (x *UpdateJob) Reset() {
 	*x = UpdateJob{}
-	mi := &file_wire_log_proto_msgTypes[84]
+	mi := &file_wire_log_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8759,7 +8859,7 @@ func (x *UpdateJob) String() string {
 func (*UpdateJob) ProtoMessage() {}
 
 func (x *UpdateJob) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[84]
+	mi := &file_wire_log_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8821,7 +8921,7 @@ type EndJob struct {
 
 func (x *EndJob) Reset() {
 	*x = EndJob{}
-	mi := &file_wire_log_proto_msgTypes[85]
+	mi := &file_wire_log_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8833,7 +8933,7 @@ func (x *EndJob) String() string {
 func (*EndJob) ProtoMessage() {}
 
 func (x *EndJob) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[85]
+	mi := &file_wire_log_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8901,7 +9001,7 @@ type RotateKeys struct {
 
 func (x *RotateKeys) Reset() {
 	*x = RotateKeys{}
-	mi := &file_wire_log_proto_msgTypes[86]
+	mi := &file_wire_log_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8913,7 +9013,7 @@ func (x *RotateKeys) String() string {
 func (*RotateKeys) ProtoMessage() {}
 
 func (x *RotateKeys) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[86]
+	mi := &file_wire_log_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8977,7 +9077,7 @@ type MakeJoinToken struct {
 
 func (x *MakeJoinToken) Reset() {
 	*x = MakeJoinToken{}
-	mi := &file_wire_log_proto_msgTypes[87]
+	mi := &file_wire_log_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8989,7 +9089,7 @@ func (x *MakeJoinToken) String() string {
 func (*MakeJoinToken) ProtoMessage() {}
 
 func (x *MakeJoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[87]
+	mi := &file_wire_log_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9064,7 +9164,7 @@ type UseJoinToken struct {
 
 func (x *UseJoinToken) Reset() {
 	*x = UseJoinToken{}
-	mi := &file_wire_log_proto_msgTypes[88]
+	mi := &file_wire_log_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9076,7 +9176,7 @@ func (x *UseJoinToken) String() string {
 func (*UseJoinToken) ProtoMessage() {}
 
 func (x *UseJoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[88]
+	mi := &file_wire_log_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9126,7 +9226,7 @@ type RevokeJoinToken struct {
 
 func (x *RevokeJoinToken) Reset() {
 	*x = RevokeJoinToken{}
-	mi := &file_wire_log_proto_msgTypes[89]
+	mi := &file_wire_log_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9138,7 +9238,7 @@ func (x *RevokeJoinToken) String() string {
 func (*RevokeJoinToken) ProtoMessage() {}
 
 func (x *RevokeJoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[89]
+	mi := &file_wire_log_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9178,7 +9278,7 @@ type KeyWrite struct {
 
 func (x *KeyWrite) Reset() {
 	*x = KeyWrite{}
-	mi := &file_wire_log_proto_msgTypes[90]
+	mi := &file_wire_log_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9190,7 +9290,7 @@ func (x *KeyWrite) String() string {
 func (*KeyWrite) ProtoMessage() {}
 
 func (x *KeyWrite) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[90]
+	mi := &file_wire_log_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9280,7 +9380,7 @@ type KeyOp struct {
 
 func (x *KeyOp) Reset() {
 	*x = KeyOp{}
-	mi := &file_wire_log_proto_msgTypes[91]
+	mi := &file_wire_log_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9292,7 +9392,7 @@ func (x *KeyOp) String() string {
 func (*KeyOp) ProtoMessage() {}
 
 func (x *KeyOp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[91]
+	mi := &file_wire_log_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9384,7 +9484,7 @@ type KeyReply struct {
 
 func (x *KeyReply) Reset() {
 	*x = KeyReply{}
-	mi := &file_wire_log_proto_msgTypes[92]
+	mi := &file_wire_log_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9396,7 +9496,7 @@ func (x *KeyReply) String() string {
 func (*KeyReply) ProtoMessage() {}
 
 func (x *KeyReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[92]
+	mi := &file_wire_log_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9452,7 +9552,7 @@ type KeyAnswer struct {
 
 func (x *KeyAnswer) Reset() {
 	*x = KeyAnswer{}
-	mi := &file_wire_log_proto_msgTypes[93]
+	mi := &file_wire_log_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9464,7 +9564,7 @@ func (x *KeyAnswer) String() string {
 func (*KeyAnswer) ProtoMessage() {}
 
 func (x *KeyAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[93]
+	mi := &file_wire_log_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9510,7 +9610,7 @@ type KeyRow struct {
 
 func (x *KeyRow) Reset() {
 	*x = KeyRow{}
-	mi := &file_wire_log_proto_msgTypes[94]
+	mi := &file_wire_log_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9522,7 +9622,7 @@ func (x *KeyRow) String() string {
 func (*KeyRow) ProtoMessage() {}
 
 func (x *KeyRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[94]
+	mi := &file_wire_log_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9622,7 +9722,7 @@ type KeyHistory struct {
 
 func (x *KeyHistory) Reset() {
 	*x = KeyHistory{}
-	mi := &file_wire_log_proto_msgTypes[95]
+	mi := &file_wire_log_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9634,7 +9734,7 @@ func (x *KeyHistory) String() string {
 func (*KeyHistory) ProtoMessage() {}
 
 func (x *KeyHistory) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[95]
+	mi := &file_wire_log_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9676,7 +9776,7 @@ type KeyRemoval struct {
 
 func (x *KeyRemoval) Reset() {
 	*x = KeyRemoval{}
-	mi := &file_wire_log_proto_msgTypes[96]
+	mi := &file_wire_log_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9688,7 +9788,7 @@ func (x *KeyRemoval) String() string {
 func (*KeyRemoval) ProtoMessage() {}
 
 func (x *KeyRemoval) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[96]
+	mi := &file_wire_log_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9727,7 +9827,7 @@ type KeyWriter struct {
 
 func (x *KeyWriter) Reset() {
 	*x = KeyWriter{}
-	mi := &file_wire_log_proto_msgTypes[97]
+	mi := &file_wire_log_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9739,7 +9839,7 @@ func (x *KeyWriter) String() string {
 func (*KeyWriter) ProtoMessage() {}
 
 func (x *KeyWriter) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[97]
+	mi := &file_wire_log_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9795,7 +9895,7 @@ type KeyAnswered struct {
 
 func (x *KeyAnswered) Reset() {
 	*x = KeyAnswered{}
-	mi := &file_wire_log_proto_msgTypes[98]
+	mi := &file_wire_log_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9807,7 +9907,7 @@ func (x *KeyAnswered) String() string {
 func (*KeyAnswered) ProtoMessage() {}
 
 func (x *KeyAnswered) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[98]
+	mi := &file_wire_log_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9853,7 +9953,7 @@ type SetLimits struct {
 
 func (x *SetLimits) Reset() {
 	*x = SetLimits{}
-	mi := &file_wire_log_proto_msgTypes[99]
+	mi := &file_wire_log_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9865,7 +9965,7 @@ func (x *SetLimits) String() string {
 func (*SetLimits) ProtoMessage() {}
 
 func (x *SetLimits) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[99]
+	mi := &file_wire_log_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9963,7 +10063,7 @@ type AccessRules struct {
 
 func (x *AccessRules) Reset() {
 	*x = AccessRules{}
-	mi := &file_wire_log_proto_msgTypes[100]
+	mi := &file_wire_log_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9975,7 +10075,7 @@ func (x *AccessRules) String() string {
 func (*AccessRules) ProtoMessage() {}
 
 func (x *AccessRules) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[100]
+	mi := &file_wire_log_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10005,7 +10105,7 @@ type AccessRule struct {
 
 func (x *AccessRule) Reset() {
 	*x = AccessRule{}
-	mi := &file_wire_log_proto_msgTypes[101]
+	mi := &file_wire_log_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10017,7 +10117,7 @@ func (x *AccessRule) String() string {
 func (*AccessRule) ProtoMessage() {}
 
 func (x *AccessRule) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[101]
+	mi := &file_wire_log_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10066,7 +10166,7 @@ type Tuning struct {
 
 func (x *Tuning) Reset() {
 	*x = Tuning{}
-	mi := &file_wire_log_proto_msgTypes[102]
+	mi := &file_wire_log_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10078,7 +10178,7 @@ func (x *Tuning) String() string {
 func (*Tuning) ProtoMessage() {}
 
 func (x *Tuning) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[102]
+	mi := &file_wire_log_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10149,7 +10249,7 @@ type Quota struct {
 
 func (x *Quota) Reset() {
 	*x = Quota{}
-	mi := &file_wire_log_proto_msgTypes[103]
+	mi := &file_wire_log_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10161,7 +10261,7 @@ func (x *Quota) String() string {
 func (*Quota) ProtoMessage() {}
 
 func (x *Quota) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[103]
+	mi := &file_wire_log_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10200,7 +10300,7 @@ type KeyQuota struct {
 
 func (x *KeyQuota) Reset() {
 	*x = KeyQuota{}
-	mi := &file_wire_log_proto_msgTypes[104]
+	mi := &file_wire_log_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10212,7 +10312,7 @@ func (x *KeyQuota) String() string {
 func (*KeyQuota) ProtoMessage() {}
 
 func (x *KeyQuota) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[104]
+	mi := &file_wire_log_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10258,7 +10358,7 @@ type NoteAct struct {
 
 func (x *NoteAct) Reset() {
 	*x = NoteAct{}
-	mi := &file_wire_log_proto_msgTypes[105]
+	mi := &file_wire_log_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10270,7 +10370,7 @@ func (x *NoteAct) String() string {
 func (*NoteAct) ProtoMessage() {}
 
 func (x *NoteAct) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[105]
+	mi := &file_wire_log_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10327,7 +10427,7 @@ type Revoke struct {
 
 func (x *Revoke) Reset() {
 	*x = Revoke{}
-	mi := &file_wire_log_proto_msgTypes[106]
+	mi := &file_wire_log_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10339,7 +10439,7 @@ func (x *Revoke) String() string {
 func (*Revoke) ProtoMessage() {}
 
 func (x *Revoke) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[106]
+	mi := &file_wire_log_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10412,7 +10512,7 @@ type APIToken struct {
 
 func (x *APIToken) Reset() {
 	*x = APIToken{}
-	mi := &file_wire_log_proto_msgTypes[107]
+	mi := &file_wire_log_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10424,7 +10524,7 @@ func (x *APIToken) String() string {
 func (*APIToken) ProtoMessage() {}
 
 func (x *APIToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[107]
+	mi := &file_wire_log_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10525,7 +10625,7 @@ type CreateAPIToken struct {
 
 func (x *CreateAPIToken) Reset() {
 	*x = CreateAPIToken{}
-	mi := &file_wire_log_proto_msgTypes[108]
+	mi := &file_wire_log_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10537,7 +10637,7 @@ func (x *CreateAPIToken) String() string {
 func (*CreateAPIToken) ProtoMessage() {}
 
 func (x *CreateAPIToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[108]
+	mi := &file_wire_log_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10581,7 +10681,7 @@ type Maker struct {
 
 func (x *Maker) Reset() {
 	*x = Maker{}
-	mi := &file_wire_log_proto_msgTypes[109]
+	mi := &file_wire_log_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10593,7 +10693,7 @@ func (x *Maker) String() string {
 func (*Maker) ProtoMessage() {}
 
 func (x *Maker) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[109]
+	mi := &file_wire_log_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10630,7 +10730,7 @@ type Trust struct {
 
 func (x *Trust) Reset() {
 	*x = Trust{}
-	mi := &file_wire_log_proto_msgTypes[110]
+	mi := &file_wire_log_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10642,7 +10742,7 @@ func (x *Trust) String() string {
 func (*Trust) ProtoMessage() {}
 
 func (x *Trust) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[110]
+	mi := &file_wire_log_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10699,7 +10799,7 @@ type Credential struct {
 
 func (x *Credential) Reset() {
 	*x = Credential{}
-	mi := &file_wire_log_proto_msgTypes[111]
+	mi := &file_wire_log_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10711,7 +10811,7 @@ func (x *Credential) String() string {
 func (*Credential) ProtoMessage() {}
 
 func (x *Credential) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[111]
+	mi := &file_wire_log_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10833,7 +10933,7 @@ type Succession struct {
 
 func (x *Succession) Reset() {
 	*x = Succession{}
-	mi := &file_wire_log_proto_msgTypes[112]
+	mi := &file_wire_log_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10845,7 +10945,7 @@ func (x *Succession) String() string {
 func (*Succession) ProtoMessage() {}
 
 func (x *Succession) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[112]
+	mi := &file_wire_log_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10895,7 +10995,7 @@ type SealedKeys struct {
 
 func (x *SealedKeys) Reset() {
 	*x = SealedKeys{}
-	mi := &file_wire_log_proto_msgTypes[113]
+	mi := &file_wire_log_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10907,7 +11007,7 @@ func (x *SealedKeys) String() string {
 func (*SealedKeys) ProtoMessage() {}
 
 func (x *SealedKeys) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[113]
+	mi := &file_wire_log_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10955,7 +11055,7 @@ type BackupPolicy struct {
 
 func (x *BackupPolicy) Reset() {
 	*x = BackupPolicy{}
-	mi := &file_wire_log_proto_msgTypes[114]
+	mi := &file_wire_log_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10967,7 +11067,7 @@ func (x *BackupPolicy) String() string {
 func (*BackupPolicy) ProtoMessage() {}
 
 func (x *BackupPolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[114]
+	mi := &file_wire_log_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11081,7 +11181,7 @@ type BackupMakers struct {
 
 func (x *BackupMakers) Reset() {
 	*x = BackupMakers{}
-	mi := &file_wire_log_proto_msgTypes[115]
+	mi := &file_wire_log_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11093,7 +11193,7 @@ func (x *BackupMakers) String() string {
 func (*BackupMakers) ProtoMessage() {}
 
 func (x *BackupMakers) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[115]
+	mi := &file_wire_log_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11136,7 +11236,7 @@ type BackupPause struct {
 
 func (x *BackupPause) Reset() {
 	*x = BackupPause{}
-	mi := &file_wire_log_proto_msgTypes[116]
+	mi := &file_wire_log_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11148,7 +11248,7 @@ func (x *BackupPause) String() string {
 func (*BackupPause) ProtoMessage() {}
 
 func (x *BackupPause) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[116]
+	mi := &file_wire_log_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11186,7 +11286,7 @@ type SetBackupPolicy struct {
 
 func (x *SetBackupPolicy) Reset() {
 	*x = SetBackupPolicy{}
-	mi := &file_wire_log_proto_msgTypes[117]
+	mi := &file_wire_log_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11198,7 +11298,7 @@ func (x *SetBackupPolicy) String() string {
 func (*SetBackupPolicy) ProtoMessage() {}
 
 func (x *SetBackupPolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[117]
+	mi := &file_wire_log_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11250,7 +11350,7 @@ type ArchiveProgress struct {
 
 func (x *ArchiveProgress) Reset() {
 	*x = ArchiveProgress{}
-	mi := &file_wire_log_proto_msgTypes[118]
+	mi := &file_wire_log_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11262,7 +11362,7 @@ func (x *ArchiveProgress) String() string {
 func (*ArchiveProgress) ProtoMessage() {}
 
 func (x *ArchiveProgress) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[118]
+	mi := &file_wire_log_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11388,7 +11488,7 @@ type ArchiveManifest struct {
 
 func (x *ArchiveManifest) Reset() {
 	*x = ArchiveManifest{}
-	mi := &file_wire_log_proto_msgTypes[119]
+	mi := &file_wire_log_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11400,7 +11500,7 @@ func (x *ArchiveManifest) String() string {
 func (*ArchiveManifest) ProtoMessage() {}
 
 func (x *ArchiveManifest) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[119]
+	mi := &file_wire_log_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11480,7 +11580,7 @@ type ArchiveSpan struct {
 
 func (x *ArchiveSpan) Reset() {
 	*x = ArchiveSpan{}
-	mi := &file_wire_log_proto_msgTypes[120]
+	mi := &file_wire_log_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11492,7 +11592,7 @@ func (x *ArchiveSpan) String() string {
 func (*ArchiveSpan) ProtoMessage() {}
 
 func (x *ArchiveSpan) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[120]
+	mi := &file_wire_log_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11546,7 +11646,7 @@ type ArchiveClock struct {
 
 func (x *ArchiveClock) Reset() {
 	*x = ArchiveClock{}
-	mi := &file_wire_log_proto_msgTypes[121]
+	mi := &file_wire_log_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11558,7 +11658,7 @@ func (x *ArchiveClock) String() string {
 func (*ArchiveClock) ProtoMessage() {}
 
 func (x *ArchiveClock) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[121]
+	mi := &file_wire_log_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11616,7 +11716,7 @@ type TimeDoubt struct {
 
 func (x *TimeDoubt) Reset() {
 	*x = TimeDoubt{}
-	mi := &file_wire_log_proto_msgTypes[122]
+	mi := &file_wire_log_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11628,7 +11728,7 @@ func (x *TimeDoubt) String() string {
 func (*TimeDoubt) ProtoMessage() {}
 
 func (x *TimeDoubt) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[122]
+	mi := &file_wire_log_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11675,7 +11775,7 @@ type ArchiveInspection struct {
 
 func (x *ArchiveInspection) Reset() {
 	*x = ArchiveInspection{}
-	mi := &file_wire_log_proto_msgTypes[123]
+	mi := &file_wire_log_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11687,7 +11787,7 @@ func (x *ArchiveInspection) String() string {
 func (*ArchiveInspection) ProtoMessage() {}
 
 func (x *ArchiveInspection) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[123]
+	mi := &file_wire_log_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11761,7 +11861,7 @@ type NoteArchive struct {
 
 func (x *NoteArchive) Reset() {
 	*x = NoteArchive{}
-	mi := &file_wire_log_proto_msgTypes[124]
+	mi := &file_wire_log_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11773,7 +11873,7 @@ func (x *NoteArchive) String() string {
 func (*NoteArchive) ProtoMessage() {}
 
 func (x *NoteArchive) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[124]
+	mi := &file_wire_log_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11935,7 +12035,7 @@ type ArchivedFile struct {
 
 func (x *ArchivedFile) Reset() {
 	*x = ArchivedFile{}
-	mi := &file_wire_log_proto_msgTypes[125]
+	mi := &file_wire_log_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11947,7 +12047,7 @@ func (x *ArchivedFile) String() string {
 func (*ArchivedFile) ProtoMessage() {}
 
 func (x *ArchivedFile) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[125]
+	mi := &file_wire_log_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12008,7 +12108,7 @@ type SegmentRecord struct {
 
 func (x *SegmentRecord) Reset() {
 	*x = SegmentRecord{}
-	mi := &file_wire_log_proto_msgTypes[126]
+	mi := &file_wire_log_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12020,7 +12120,7 @@ func (x *SegmentRecord) String() string {
 func (*SegmentRecord) ProtoMessage() {}
 
 func (x *SegmentRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[126]
+	mi := &file_wire_log_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12098,7 +12198,7 @@ type SegmentBegin struct {
 
 func (x *SegmentBegin) Reset() {
 	*x = SegmentBegin{}
-	mi := &file_wire_log_proto_msgTypes[127]
+	mi := &file_wire_log_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12110,7 +12210,7 @@ func (x *SegmentBegin) String() string {
 func (*SegmentBegin) ProtoMessage() {}
 
 func (x *SegmentBegin) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[127]
+	mi := &file_wire_log_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12154,7 +12254,7 @@ type SegmentEntry struct {
 
 func (x *SegmentEntry) Reset() {
 	*x = SegmentEntry{}
-	mi := &file_wire_log_proto_msgTypes[128]
+	mi := &file_wire_log_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12166,7 +12266,7 @@ func (x *SegmentEntry) String() string {
 func (*SegmentEntry) ProtoMessage() {}
 
 func (x *SegmentEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[128]
+	mi := &file_wire_log_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12210,7 +12310,7 @@ type SegmentEnd struct {
 
 func (x *SegmentEnd) Reset() {
 	*x = SegmentEnd{}
-	mi := &file_wire_log_proto_msgTypes[129]
+	mi := &file_wire_log_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12222,7 +12322,7 @@ func (x *SegmentEnd) String() string {
 func (*SegmentEnd) ProtoMessage() {}
 
 func (x *SegmentEnd) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[129]
+	mi := &file_wire_log_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12272,7 +12372,7 @@ type SetTrust struct {
 
 func (x *SetTrust) Reset() {
 	*x = SetTrust{}
-	mi := &file_wire_log_proto_msgTypes[130]
+	mi := &file_wire_log_proto_msgTypes[131]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12284,7 +12384,7 @@ func (x *SetTrust) String() string {
 func (*SetTrust) ProtoMessage() {}
 
 func (x *SetTrust) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[130]
+	mi := &file_wire_log_proto_msgTypes[131]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12323,7 +12423,7 @@ type LockOut struct {
 
 func (x *LockOut) Reset() {
 	*x = LockOut{}
-	mi := &file_wire_log_proto_msgTypes[131]
+	mi := &file_wire_log_proto_msgTypes[132]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12335,7 +12435,7 @@ func (x *LockOut) String() string {
 func (*LockOut) ProtoMessage() {}
 
 func (x *LockOut) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[131]
+	mi := &file_wire_log_proto_msgTypes[132]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12384,7 +12484,7 @@ type RevokeAPIToken struct {
 
 func (x *RevokeAPIToken) Reset() {
 	*x = RevokeAPIToken{}
-	mi := &file_wire_log_proto_msgTypes[132]
+	mi := &file_wire_log_proto_msgTypes[133]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12396,7 +12496,7 @@ func (x *RevokeAPIToken) String() string {
 func (*RevokeAPIToken) ProtoMessage() {}
 
 func (x *RevokeAPIToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[132]
+	mi := &file_wire_log_proto_msgTypes[133]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12428,7 +12528,7 @@ type LiftRevocation struct {
 
 func (x *LiftRevocation) Reset() {
 	*x = LiftRevocation{}
-	mi := &file_wire_log_proto_msgTypes[133]
+	mi := &file_wire_log_proto_msgTypes[134]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12440,7 +12540,7 @@ func (x *LiftRevocation) String() string {
 func (*LiftRevocation) ProtoMessage() {}
 
 func (x *LiftRevocation) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[133]
+	mi := &file_wire_log_proto_msgTypes[134]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12487,7 +12587,7 @@ type ReplaceSecret struct {
 
 func (x *ReplaceSecret) Reset() {
 	*x = ReplaceSecret{}
-	mi := &file_wire_log_proto_msgTypes[134]
+	mi := &file_wire_log_proto_msgTypes[135]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12499,7 +12599,7 @@ func (x *ReplaceSecret) String() string {
 func (*ReplaceSecret) ProtoMessage() {}
 
 func (x *ReplaceSecret) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[134]
+	mi := &file_wire_log_proto_msgTypes[135]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12553,7 +12653,7 @@ type NoteRun struct {
 
 func (x *NoteRun) Reset() {
 	*x = NoteRun{}
-	mi := &file_wire_log_proto_msgTypes[135]
+	mi := &file_wire_log_proto_msgTypes[136]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12565,7 +12665,7 @@ func (x *NoteRun) String() string {
 func (*NoteRun) ProtoMessage() {}
 
 func (x *NoteRun) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[135]
+	mi := &file_wire_log_proto_msgTypes[136]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12621,7 +12721,7 @@ type Suspects struct {
 
 func (x *Suspects) Reset() {
 	*x = Suspects{}
-	mi := &file_wire_log_proto_msgTypes[136]
+	mi := &file_wire_log_proto_msgTypes[137]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12633,7 +12733,7 @@ func (x *Suspects) String() string {
 func (*Suspects) ProtoMessage() {}
 
 func (x *Suspects) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[136]
+	mi := &file_wire_log_proto_msgTypes[137]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12662,7 +12762,7 @@ type RaiseLevel struct {
 
 func (x *RaiseLevel) Reset() {
 	*x = RaiseLevel{}
-	mi := &file_wire_log_proto_msgTypes[137]
+	mi := &file_wire_log_proto_msgTypes[138]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12674,7 +12774,7 @@ func (x *RaiseLevel) String() string {
 func (*RaiseLevel) ProtoMessage() {}
 
 func (x *RaiseLevel) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[137]
+	mi := &file_wire_log_proto_msgTypes[138]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12719,7 +12819,7 @@ type ClusterRow struct {
 
 func (x *ClusterRow) Reset() {
 	*x = ClusterRow{}
-	mi := &file_wire_log_proto_msgTypes[138]
+	mi := &file_wire_log_proto_msgTypes[139]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12731,7 +12831,7 @@ func (x *ClusterRow) String() string {
 func (*ClusterRow) ProtoMessage() {}
 
 func (x *ClusterRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[138]
+	mi := &file_wire_log_proto_msgTypes[139]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12884,7 +12984,7 @@ type WallClock struct {
 
 func (x *WallClock) Reset() {
 	*x = WallClock{}
-	mi := &file_wire_log_proto_msgTypes[139]
+	mi := &file_wire_log_proto_msgTypes[140]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12896,7 +12996,7 @@ func (x *WallClock) String() string {
 func (*WallClock) ProtoMessage() {}
 
 func (x *WallClock) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[139]
+	mi := &file_wire_log_proto_msgTypes[140]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12972,7 +13072,7 @@ type TimeJump struct {
 
 func (x *TimeJump) Reset() {
 	*x = TimeJump{}
-	mi := &file_wire_log_proto_msgTypes[140]
+	mi := &file_wire_log_proto_msgTypes[141]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12984,7 +13084,7 @@ func (x *TimeJump) String() string {
 func (*TimeJump) ProtoMessage() {}
 
 func (x *TimeJump) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[140]
+	mi := &file_wire_log_proto_msgTypes[141]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13040,7 +13140,7 @@ type OperatorAct struct {
 
 func (x *OperatorAct) Reset() {
 	*x = OperatorAct{}
-	mi := &file_wire_log_proto_msgTypes[141]
+	mi := &file_wire_log_proto_msgTypes[142]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13052,7 +13152,7 @@ func (x *OperatorAct) String() string {
 func (*OperatorAct) ProtoMessage() {}
 
 func (x *OperatorAct) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[141]
+	mi := &file_wire_log_proto_msgTypes[142]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13131,7 +13231,7 @@ type JoinToken struct {
 
 func (x *JoinToken) Reset() {
 	*x = JoinToken{}
-	mi := &file_wire_log_proto_msgTypes[142]
+	mi := &file_wire_log_proto_msgTypes[143]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13143,7 +13243,7 @@ func (x *JoinToken) String() string {
 func (*JoinToken) ProtoMessage() {}
 
 func (x *JoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[142]
+	mi := &file_wire_log_proto_msgTypes[143]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13235,7 +13335,7 @@ type JoinTokenUse struct {
 
 func (x *JoinTokenUse) Reset() {
 	*x = JoinTokenUse{}
-	mi := &file_wire_log_proto_msgTypes[143]
+	mi := &file_wire_log_proto_msgTypes[144]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13247,7 +13347,7 @@ func (x *JoinTokenUse) String() string {
 func (*JoinTokenUse) ProtoMessage() {}
 
 func (x *JoinTokenUse) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[143]
+	mi := &file_wire_log_proto_msgTypes[144]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13290,7 +13390,7 @@ type KeyGeneration struct {
 
 func (x *KeyGeneration) Reset() {
 	*x = KeyGeneration{}
-	mi := &file_wire_log_proto_msgTypes[144]
+	mi := &file_wire_log_proto_msgTypes[145]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13302,7 +13402,7 @@ func (x *KeyGeneration) String() string {
 func (*KeyGeneration) ProtoMessage() {}
 
 func (x *KeyGeneration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[144]
+	mi := &file_wire_log_proto_msgTypes[145]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13400,7 +13500,7 @@ type WorkerRow struct {
 
 func (x *WorkerRow) Reset() {
 	*x = WorkerRow{}
-	mi := &file_wire_log_proto_msgTypes[145]
+	mi := &file_wire_log_proto_msgTypes[146]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13412,7 +13512,7 @@ func (x *WorkerRow) String() string {
 func (*WorkerRow) ProtoMessage() {}
 
 func (x *WorkerRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[145]
+	mi := &file_wire_log_proto_msgTypes[146]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13580,7 +13680,7 @@ type Attachment struct {
 
 func (x *Attachment) Reset() {
 	*x = Attachment{}
-	mi := &file_wire_log_proto_msgTypes[146]
+	mi := &file_wire_log_proto_msgTypes[147]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13592,7 +13692,7 @@ func (x *Attachment) String() string {
 func (*Attachment) ProtoMessage() {}
 
 func (x *Attachment) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[146]
+	mi := &file_wire_log_proto_msgTypes[147]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13627,7 +13727,7 @@ type CachedReply struct {
 
 func (x *CachedReply) Reset() {
 	*x = CachedReply{}
-	mi := &file_wire_log_proto_msgTypes[147]
+	mi := &file_wire_log_proto_msgTypes[148]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13639,7 +13739,7 @@ func (x *CachedReply) String() string {
 func (*CachedReply) ProtoMessage() {}
 
 func (x *CachedReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[147]
+	mi := &file_wire_log_proto_msgTypes[148]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13683,7 +13783,7 @@ type ClientWindow struct {
 
 func (x *ClientWindow) Reset() {
 	*x = ClientWindow{}
-	mi := &file_wire_log_proto_msgTypes[148]
+	mi := &file_wire_log_proto_msgTypes[149]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13695,7 +13795,7 @@ func (x *ClientWindow) String() string {
 func (*ClientWindow) ProtoMessage() {}
 
 func (x *ClientWindow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[148]
+	mi := &file_wire_log_proto_msgTypes[149]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13780,7 +13880,7 @@ type Push struct {
 
 func (x *Push) Reset() {
 	*x = Push{}
-	mi := &file_wire_log_proto_msgTypes[149]
+	mi := &file_wire_log_proto_msgTypes[150]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13792,7 +13892,7 @@ func (x *Push) String() string {
 func (*Push) ProtoMessage() {}
 
 func (x *Push) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[149]
+	mi := &file_wire_log_proto_msgTypes[150]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13842,7 +13942,7 @@ type OwnerChange struct {
 
 func (x *OwnerChange) Reset() {
 	*x = OwnerChange{}
-	mi := &file_wire_log_proto_msgTypes[150]
+	mi := &file_wire_log_proto_msgTypes[151]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13854,7 +13954,7 @@ func (x *OwnerChange) String() string {
 func (*OwnerChange) ProtoMessage() {}
 
 func (x *OwnerChange) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[150]
+	mi := &file_wire_log_proto_msgTypes[151]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13988,7 +14088,7 @@ type SessionRow struct {
 
 func (x *SessionRow) Reset() {
 	*x = SessionRow{}
-	mi := &file_wire_log_proto_msgTypes[151]
+	mi := &file_wire_log_proto_msgTypes[152]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14000,7 +14100,7 @@ func (x *SessionRow) String() string {
 func (*SessionRow) ProtoMessage() {}
 
 func (x *SessionRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[151]
+	mi := &file_wire_log_proto_msgTypes[152]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14322,7 +14422,7 @@ type Migration struct {
 
 func (x *Migration) Reset() {
 	*x = Migration{}
-	mi := &file_wire_log_proto_msgTypes[152]
+	mi := &file_wire_log_proto_msgTypes[153]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14334,7 +14434,7 @@ func (x *Migration) String() string {
 func (*Migration) ProtoMessage() {}
 
 func (x *Migration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[152]
+	mi := &file_wire_log_proto_msgTypes[153]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14532,7 +14632,7 @@ type Job struct {
 
 func (x *Job) Reset() {
 	*x = Job{}
-	mi := &file_wire_log_proto_msgTypes[153]
+	mi := &file_wire_log_proto_msgTypes[154]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14544,7 +14644,7 @@ func (x *Job) String() string {
 func (*Job) ProtoMessage() {}
 
 func (x *Job) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[153]
+	mi := &file_wire_log_proto_msgTypes[154]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14727,7 +14827,7 @@ type PauseBucket struct {
 
 func (x *PauseBucket) Reset() {
 	*x = PauseBucket{}
-	mi := &file_wire_log_proto_msgTypes[154]
+	mi := &file_wire_log_proto_msgTypes[155]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14739,7 +14839,7 @@ func (x *PauseBucket) String() string {
 func (*PauseBucket) ProtoMessage() {}
 
 func (x *PauseBucket) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[154]
+	mi := &file_wire_log_proto_msgTypes[155]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14777,7 +14877,7 @@ type Closed struct {
 
 func (x *Closed) Reset() {
 	*x = Closed{}
-	mi := &file_wire_log_proto_msgTypes[155]
+	mi := &file_wire_log_proto_msgTypes[156]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14789,7 +14889,7 @@ func (x *Closed) String() string {
 func (*Closed) ProtoMessage() {}
 
 func (x *Closed) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[155]
+	mi := &file_wire_log_proto_msgTypes[156]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14842,7 +14942,7 @@ type Revocation struct {
 
 func (x *Revocation) Reset() {
 	*x = Revocation{}
-	mi := &file_wire_log_proto_msgTypes[156]
+	mi := &file_wire_log_proto_msgTypes[157]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14854,7 +14954,7 @@ func (x *Revocation) String() string {
 func (*Revocation) ProtoMessage() {}
 
 func (x *Revocation) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[156]
+	mi := &file_wire_log_proto_msgTypes[157]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14911,7 +15011,7 @@ type Row struct {
 
 func (x *Row) Reset() {
 	*x = Row{}
-	mi := &file_wire_log_proto_msgTypes[157]
+	mi := &file_wire_log_proto_msgTypes[158]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14923,7 +15023,7 @@ func (x *Row) String() string {
 func (*Row) ProtoMessage() {}
 
 func (x *Row) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[157]
+	mi := &file_wire_log_proto_msgTypes[158]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14967,7 +15067,7 @@ type SnapshotRecord struct {
 
 func (x *SnapshotRecord) Reset() {
 	*x = SnapshotRecord{}
-	mi := &file_wire_log_proto_msgTypes[158]
+	mi := &file_wire_log_proto_msgTypes[159]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14979,7 +15079,7 @@ func (x *SnapshotRecord) String() string {
 func (*SnapshotRecord) ProtoMessage() {}
 
 func (x *SnapshotRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[158]
+	mi := &file_wire_log_proto_msgTypes[159]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15116,7 +15216,7 @@ type SnapshotBegin struct {
 
 func (x *SnapshotBegin) Reset() {
 	*x = SnapshotBegin{}
-	mi := &file_wire_log_proto_msgTypes[159]
+	mi := &file_wire_log_proto_msgTypes[160]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15128,7 +15228,7 @@ func (x *SnapshotBegin) String() string {
 func (*SnapshotBegin) ProtoMessage() {}
 
 func (x *SnapshotBegin) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[159]
+	mi := &file_wire_log_proto_msgTypes[160]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15158,7 +15258,7 @@ type SnapshotEnd struct {
 
 func (x *SnapshotEnd) Reset() {
 	*x = SnapshotEnd{}
-	mi := &file_wire_log_proto_msgTypes[160]
+	mi := &file_wire_log_proto_msgTypes[161]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15170,7 +15270,7 @@ func (x *SnapshotEnd) String() string {
 func (*SnapshotEnd) ProtoMessage() {}
 
 func (x *SnapshotEnd) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[160]
+	mi := &file_wire_log_proto_msgTypes[161]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15214,7 +15314,7 @@ type SlotRange struct {
 
 func (x *SlotRange) Reset() {
 	*x = SlotRange{}
-	mi := &file_wire_log_proto_msgTypes[161]
+	mi := &file_wire_log_proto_msgTypes[162]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15226,7 +15326,7 @@ func (x *SlotRange) String() string {
 func (*SlotRange) ProtoMessage() {}
 
 func (x *SlotRange) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[161]
+	mi := &file_wire_log_proto_msgTypes[162]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15272,7 +15372,7 @@ type Handoff struct {
 
 func (x *Handoff) Reset() {
 	*x = Handoff{}
-	mi := &file_wire_log_proto_msgTypes[162]
+	mi := &file_wire_log_proto_msgTypes[163]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15284,7 +15384,7 @@ func (x *Handoff) String() string {
 func (*Handoff) ProtoMessage() {}
 
 func (x *Handoff) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[162]
+	mi := &file_wire_log_proto_msgTypes[163]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15342,7 +15442,7 @@ type CellMember struct {
 
 func (x *CellMember) Reset() {
 	*x = CellMember{}
-	mi := &file_wire_log_proto_msgTypes[163]
+	mi := &file_wire_log_proto_msgTypes[164]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15354,7 +15454,7 @@ func (x *CellMember) String() string {
 func (*CellMember) ProtoMessage() {}
 
 func (x *CellMember) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[163]
+	mi := &file_wire_log_proto_msgTypes[164]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15405,7 +15505,7 @@ type CellList struct {
 
 func (x *CellList) Reset() {
 	*x = CellList{}
-	mi := &file_wire_log_proto_msgTypes[164]
+	mi := &file_wire_log_proto_msgTypes[165]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15417,7 +15517,7 @@ func (x *CellList) String() string {
 func (*CellList) ProtoMessage() {}
 
 func (x *CellList) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[164]
+	mi := &file_wire_log_proto_msgTypes[165]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15478,7 +15578,7 @@ type CellRecord struct {
 
 func (x *CellRecord) Reset() {
 	*x = CellRecord{}
-	mi := &file_wire_log_proto_msgTypes[165]
+	mi := &file_wire_log_proto_msgTypes[166]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15490,7 +15590,7 @@ func (x *CellRecord) String() string {
 func (*CellRecord) ProtoMessage() {}
 
 func (x *CellRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[165]
+	mi := &file_wire_log_proto_msgTypes[166]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15651,7 +15751,7 @@ type Settings struct {
 
 func (x *Settings) Reset() {
 	*x = Settings{}
-	mi := &file_wire_log_proto_msgTypes[166]
+	mi := &file_wire_log_proto_msgTypes[167]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15663,7 +15763,7 @@ func (x *Settings) String() string {
 func (*Settings) ProtoMessage() {}
 
 func (x *Settings) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[166]
+	mi := &file_wire_log_proto_msgTypes[167]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15791,7 +15891,7 @@ type RevocationRange struct {
 
 func (x *RevocationRange) Reset() {
 	*x = RevocationRange{}
-	mi := &file_wire_log_proto_msgTypes[167]
+	mi := &file_wire_log_proto_msgTypes[168]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15803,7 +15903,7 @@ func (x *RevocationRange) String() string {
 func (*RevocationRange) ProtoMessage() {}
 
 func (x *RevocationRange) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[167]
+	mi := &file_wire_log_proto_msgTypes[168]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15857,7 +15957,7 @@ type CellRow struct {
 
 func (x *CellRow) Reset() {
 	*x = CellRow{}
-	mi := &file_wire_log_proto_msgTypes[168]
+	mi := &file_wire_log_proto_msgTypes[169]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15869,7 +15969,7 @@ func (x *CellRow) String() string {
 func (*CellRow) ProtoMessage() {}
 
 func (x *CellRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[168]
+	mi := &file_wire_log_proto_msgTypes[169]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15969,7 +16069,7 @@ type CellRecovery struct {
 
 func (x *CellRecovery) Reset() {
 	*x = CellRecovery{}
-	mi := &file_wire_log_proto_msgTypes[169]
+	mi := &file_wire_log_proto_msgTypes[170]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15981,7 +16081,7 @@ func (x *CellRecovery) String() string {
 func (*CellRecovery) ProtoMessage() {}
 
 func (x *CellRecovery) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[169]
+	mi := &file_wire_log_proto_msgTypes[170]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16032,7 +16132,7 @@ type CellLink struct {
 
 func (x *CellLink) Reset() {
 	*x = CellLink{}
-	mi := &file_wire_log_proto_msgTypes[170]
+	mi := &file_wire_log_proto_msgTypes[171]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16044,7 +16144,7 @@ func (x *CellLink) String() string {
 func (*CellLink) ProtoMessage() {}
 
 func (x *CellLink) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[170]
+	mi := &file_wire_log_proto_msgTypes[171]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16129,7 +16229,7 @@ type MessageRef struct {
 
 func (x *MessageRef) Reset() {
 	*x = MessageRef{}
-	mi := &file_wire_log_proto_msgTypes[171]
+	mi := &file_wire_log_proto_msgTypes[172]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16141,7 +16241,7 @@ func (x *MessageRef) String() string {
 func (*MessageRef) ProtoMessage() {}
 
 func (x *MessageRef) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[171]
+	mi := &file_wire_log_proto_msgTypes[172]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16179,7 +16279,7 @@ type Receipt struct {
 
 func (x *Receipt) Reset() {
 	*x = Receipt{}
-	mi := &file_wire_log_proto_msgTypes[172]
+	mi := &file_wire_log_proto_msgTypes[173]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16191,7 +16291,7 @@ func (x *Receipt) String() string {
 func (*Receipt) ProtoMessage() {}
 
 func (x *Receipt) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[172]
+	mi := &file_wire_log_proto_msgTypes[173]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16238,7 +16338,7 @@ type Parcel struct {
 
 func (x *Parcel) Reset() {
 	*x = Parcel{}
-	mi := &file_wire_log_proto_msgTypes[173]
+	mi := &file_wire_log_proto_msgTypes[174]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16250,7 +16350,7 @@ func (x *Parcel) String() string {
 func (*Parcel) ProtoMessage() {}
 
 func (x *Parcel) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[173]
+	mi := &file_wire_log_proto_msgTypes[174]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16358,7 +16458,7 @@ type ParcelPage struct {
 
 func (x *ParcelPage) Reset() {
 	*x = ParcelPage{}
-	mi := &file_wire_log_proto_msgTypes[174]
+	mi := &file_wire_log_proto_msgTypes[175]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16370,7 +16470,7 @@ func (x *ParcelPage) String() string {
 func (*ParcelPage) ProtoMessage() {}
 
 func (x *ParcelPage) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[174]
+	mi := &file_wire_log_proto_msgTypes[175]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16425,7 +16525,7 @@ type ItemPiece struct {
 
 func (x *ItemPiece) Reset() {
 	*x = ItemPiece{}
-	mi := &file_wire_log_proto_msgTypes[175]
+	mi := &file_wire_log_proto_msgTypes[176]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16437,7 +16537,7 @@ func (x *ItemPiece) String() string {
 func (*ItemPiece) ProtoMessage() {}
 
 func (x *ItemPiece) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[175]
+	mi := &file_wire_log_proto_msgTypes[176]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16507,7 +16607,7 @@ type CopyItems struct {
 
 func (x *CopyItems) Reset() {
 	*x = CopyItems{}
-	mi := &file_wire_log_proto_msgTypes[176]
+	mi := &file_wire_log_proto_msgTypes[177]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16519,7 +16619,7 @@ func (x *CopyItems) String() string {
 func (*CopyItems) ProtoMessage() {}
 
 func (x *CopyItems) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[176]
+	mi := &file_wire_log_proto_msgTypes[177]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16590,7 +16690,7 @@ type ExportUnowned struct {
 
 func (x *ExportUnowned) Reset() {
 	*x = ExportUnowned{}
-	mi := &file_wire_log_proto_msgTypes[177]
+	mi := &file_wire_log_proto_msgTypes[178]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16602,7 +16702,7 @@ func (x *ExportUnowned) String() string {
 func (*ExportUnowned) ProtoMessage() {}
 
 func (x *ExportUnowned) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[177]
+	mi := &file_wire_log_proto_msgTypes[178]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16637,7 +16737,7 @@ type CellVersion struct {
 
 func (x *CellVersion) Reset() {
 	*x = CellVersion{}
-	mi := &file_wire_log_proto_msgTypes[178]
+	mi := &file_wire_log_proto_msgTypes[179]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16649,7 +16749,7 @@ func (x *CellVersion) String() string {
 func (*CellVersion) ProtoMessage() {}
 
 func (x *CellVersion) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[178]
+	mi := &file_wire_log_proto_msgTypes[179]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16687,7 +16787,7 @@ type NewCell struct {
 
 func (x *NewCell) Reset() {
 	*x = NewCell{}
-	mi := &file_wire_log_proto_msgTypes[179]
+	mi := &file_wire_log_proto_msgTypes[180]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16699,7 +16799,7 @@ func (x *NewCell) String() string {
 func (*NewCell) ProtoMessage() {}
 
 func (x *NewCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[179]
+	mi := &file_wire_log_proto_msgTypes[180]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16750,7 +16850,7 @@ type AddCell struct {
 
 func (x *AddCell) Reset() {
 	*x = AddCell{}
-	mi := &file_wire_log_proto_msgTypes[180]
+	mi := &file_wire_log_proto_msgTypes[181]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16762,7 +16862,7 @@ func (x *AddCell) String() string {
 func (*AddCell) ProtoMessage() {}
 
 func (x *AddCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[180]
+	mi := &file_wire_log_proto_msgTypes[181]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16799,7 +16899,7 @@ type SetCellState struct {
 
 func (x *SetCellState) Reset() {
 	*x = SetCellState{}
-	mi := &file_wire_log_proto_msgTypes[181]
+	mi := &file_wire_log_proto_msgTypes[182]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16811,7 +16911,7 @@ func (x *SetCellState) String() string {
 func (*SetCellState) ProtoMessage() {}
 
 func (x *SetCellState) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[181]
+	mi := &file_wire_log_proto_msgTypes[182]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16846,7 +16946,7 @@ type PauseHandoffs struct {
 
 func (x *PauseHandoffs) Reset() {
 	*x = PauseHandoffs{}
-	mi := &file_wire_log_proto_msgTypes[182]
+	mi := &file_wire_log_proto_msgTypes[183]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16858,7 +16958,7 @@ func (x *PauseHandoffs) String() string {
 func (*PauseHandoffs) ProtoMessage() {}
 
 func (x *PauseHandoffs) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[182]
+	mi := &file_wire_log_proto_msgTypes[183]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16886,7 +16986,7 @@ type RetireCell struct {
 
 func (x *RetireCell) Reset() {
 	*x = RetireCell{}
-	mi := &file_wire_log_proto_msgTypes[183]
+	mi := &file_wire_log_proto_msgTypes[184]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16898,7 +16998,7 @@ func (x *RetireCell) String() string {
 func (*RetireCell) ProtoMessage() {}
 
 func (x *RetireCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[183]
+	mi := &file_wire_log_proto_msgTypes[184]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16920,7 +17020,7 @@ type RemoveCell struct {
 
 func (x *RemoveCell) Reset() {
 	*x = RemoveCell{}
-	mi := &file_wire_log_proto_msgTypes[184]
+	mi := &file_wire_log_proto_msgTypes[185]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16932,7 +17032,7 @@ func (x *RemoveCell) String() string {
 func (*RemoveCell) ProtoMessage() {}
 
 func (x *RemoveCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[184]
+	mi := &file_wire_log_proto_msgTypes[185]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16965,7 +17065,7 @@ type CopyRoster struct {
 
 func (x *CopyRoster) Reset() {
 	*x = CopyRoster{}
-	mi := &file_wire_log_proto_msgTypes[185]
+	mi := &file_wire_log_proto_msgTypes[186]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16977,7 +17077,7 @@ func (x *CopyRoster) String() string {
 func (*CopyRoster) ProtoMessage() {}
 
 func (x *CopyRoster) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[185]
+	mi := &file_wire_log_proto_msgTypes[186]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17031,7 +17131,7 @@ type ExpectSlots struct {
 
 func (x *ExpectSlots) Reset() {
 	*x = ExpectSlots{}
-	mi := &file_wire_log_proto_msgTypes[186]
+	mi := &file_wire_log_proto_msgTypes[187]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17043,7 +17143,7 @@ func (x *ExpectSlots) String() string {
 func (*ExpectSlots) ProtoMessage() {}
 
 func (x *ExpectSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[186]
+	mi := &file_wire_log_proto_msgTypes[187]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17087,7 +17187,7 @@ type OfferSlots struct {
 
 func (x *OfferSlots) Reset() {
 	*x = OfferSlots{}
-	mi := &file_wire_log_proto_msgTypes[187]
+	mi := &file_wire_log_proto_msgTypes[188]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17099,7 +17199,7 @@ func (x *OfferSlots) String() string {
 func (*OfferSlots) ProtoMessage() {}
 
 func (x *OfferSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[187]
+	mi := &file_wire_log_proto_msgTypes[188]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17149,7 +17249,7 @@ type ImportSessions struct {
 
 func (x *ImportSessions) Reset() {
 	*x = ImportSessions{}
-	mi := &file_wire_log_proto_msgTypes[188]
+	mi := &file_wire_log_proto_msgTypes[189]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17161,7 +17261,7 @@ func (x *ImportSessions) String() string {
 func (*ImportSessions) ProtoMessage() {}
 
 func (x *ImportSessions) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[188]
+	mi := &file_wire_log_proto_msgTypes[189]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17266,7 +17366,7 @@ type CedeSlots struct {
 
 func (x *CedeSlots) Reset() {
 	*x = CedeSlots{}
-	mi := &file_wire_log_proto_msgTypes[189]
+	mi := &file_wire_log_proto_msgTypes[190]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17278,7 +17378,7 @@ func (x *CedeSlots) String() string {
 func (*CedeSlots) ProtoMessage() {}
 
 func (x *CedeSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[189]
+	mi := &file_wire_log_proto_msgTypes[190]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17310,7 +17410,7 @@ type OwnSlots struct {
 
 func (x *OwnSlots) Reset() {
 	*x = OwnSlots{}
-	mi := &file_wire_log_proto_msgTypes[190]
+	mi := &file_wire_log_proto_msgTypes[191]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17322,7 +17422,7 @@ func (x *OwnSlots) String() string {
 func (*OwnSlots) ProtoMessage() {}
 
 func (x *OwnSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[190]
+	mi := &file_wire_log_proto_msgTypes[191]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17372,7 +17472,7 @@ type ForgetSlots struct {
 
 func (x *ForgetSlots) Reset() {
 	*x = ForgetSlots{}
-	mi := &file_wire_log_proto_msgTypes[191]
+	mi := &file_wire_log_proto_msgTypes[192]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17384,7 +17484,7 @@ func (x *ForgetSlots) String() string {
 func (*ForgetSlots) ProtoMessage() {}
 
 func (x *ForgetSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[191]
+	mi := &file_wire_log_proto_msgTypes[192]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17415,7 +17515,7 @@ type DispatchMessages struct {
 
 func (x *DispatchMessages) Reset() {
 	*x = DispatchMessages{}
-	mi := &file_wire_log_proto_msgTypes[192]
+	mi := &file_wire_log_proto_msgTypes[193]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17427,7 +17527,7 @@ func (x *DispatchMessages) String() string {
 func (*DispatchMessages) ProtoMessage() {}
 
 func (x *DispatchMessages) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[192]
+	mi := &file_wire_log_proto_msgTypes[193]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17473,7 +17573,7 @@ type DeliverMessages struct {
 
 func (x *DeliverMessages) Reset() {
 	*x = DeliverMessages{}
-	mi := &file_wire_log_proto_msgTypes[193]
+	mi := &file_wire_log_proto_msgTypes[194]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17485,7 +17585,7 @@ func (x *DeliverMessages) String() string {
 func (*DeliverMessages) ProtoMessage() {}
 
 func (x *DeliverMessages) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[193]
+	mi := &file_wire_log_proto_msgTypes[194]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17537,7 +17637,7 @@ type SettleMessages struct {
 
 func (x *SettleMessages) Reset() {
 	*x = SettleMessages{}
-	mi := &file_wire_log_proto_msgTypes[194]
+	mi := &file_wire_log_proto_msgTypes[195]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17549,7 +17649,7 @@ func (x *SettleMessages) String() string {
 func (*SettleMessages) ProtoMessage() {}
 
 func (x *SettleMessages) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[194]
+	mi := &file_wire_log_proto_msgTypes[195]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17594,7 +17694,7 @@ type FenceCell struct {
 
 func (x *FenceCell) Reset() {
 	*x = FenceCell{}
-	mi := &file_wire_log_proto_msgTypes[195]
+	mi := &file_wire_log_proto_msgTypes[196]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17606,7 +17706,7 @@ func (x *FenceCell) String() string {
 func (*FenceCell) ProtoMessage() {}
 
 func (x *FenceCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[195]
+	mi := &file_wire_log_proto_msgTypes[196]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17648,7 +17748,7 @@ type CellReport struct {
 
 func (x *CellReport) Reset() {
 	*x = CellReport{}
-	mi := &file_wire_log_proto_msgTypes[196]
+	mi := &file_wire_log_proto_msgTypes[197]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17660,7 +17760,7 @@ func (x *CellReport) String() string {
 func (*CellReport) ProtoMessage() {}
 
 func (x *CellReport) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[196]
+	mi := &file_wire_log_proto_msgTypes[197]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17740,7 +17840,7 @@ type ReconcileCell struct {
 
 func (x *ReconcileCell) Reset() {
 	*x = ReconcileCell{}
-	mi := &file_wire_log_proto_msgTypes[197]
+	mi := &file_wire_log_proto_msgTypes[198]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17752,7 +17852,7 @@ func (x *ReconcileCell) String() string {
 func (*ReconcileCell) ProtoMessage() {}
 
 func (x *ReconcileCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[197]
+	mi := &file_wire_log_proto_msgTypes[198]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17787,7 +17887,7 @@ type PurgeSessions struct {
 
 func (x *PurgeSessions) Reset() {
 	*x = PurgeSessions{}
-	mi := &file_wire_log_proto_msgTypes[198]
+	mi := &file_wire_log_proto_msgTypes[199]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17799,7 +17899,7 @@ func (x *PurgeSessions) String() string {
 func (*PurgeSessions) ProtoMessage() {}
 
 func (x *PurgeSessions) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[198]
+	mi := &file_wire_log_proto_msgTypes[199]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17821,7 +17921,7 @@ type BeginErasure struct {
 
 func (x *BeginErasure) Reset() {
 	*x = BeginErasure{}
-	mi := &file_wire_log_proto_msgTypes[199]
+	mi := &file_wire_log_proto_msgTypes[200]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17833,7 +17933,7 @@ func (x *BeginErasure) String() string {
 func (*BeginErasure) ProtoMessage() {}
 
 func (x *BeginErasure) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[199]
+	mi := &file_wire_log_proto_msgTypes[200]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17862,7 +17962,7 @@ type SweepErasure struct {
 
 func (x *SweepErasure) Reset() {
 	*x = SweepErasure{}
-	mi := &file_wire_log_proto_msgTypes[200]
+	mi := &file_wire_log_proto_msgTypes[201]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17874,7 +17974,7 @@ func (x *SweepErasure) String() string {
 func (*SweepErasure) ProtoMessage() {}
 
 func (x *SweepErasure) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[200]
+	mi := &file_wire_log_proto_msgTypes[201]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17910,7 +18010,7 @@ type Erasure struct {
 
 func (x *Erasure) Reset() {
 	*x = Erasure{}
-	mi := &file_wire_log_proto_msgTypes[201]
+	mi := &file_wire_log_proto_msgTypes[202]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17922,7 +18022,7 @@ func (x *Erasure) String() string {
 func (*Erasure) ProtoMessage() {}
 
 func (x *Erasure) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[201]
+	mi := &file_wire_log_proto_msgTypes[202]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18000,7 +18100,7 @@ type Suspects_Run struct {
 
 func (x *Suspects_Run) Reset() {
 	*x = Suspects_Run{}
-	mi := &file_wire_log_proto_msgTypes[202]
+	mi := &file_wire_log_proto_msgTypes[203]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18012,7 +18112,7 @@ func (x *Suspects_Run) String() string {
 func (*Suspects_Run) ProtoMessage() {}
 
 func (x *Suspects_Run) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[202]
+	mi := &file_wire_log_proto_msgTypes[203]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18052,7 +18152,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x05Entry\x12\x17\n" +
 	"\atime_us\x18\x01 \x01(\x04R\x06timeUs\x12\x17\n" +
 	"\awall_us\x18\x02 \x01(\x03R\x06wallUs\x122\n" +
-	"\bcommands\x18\x03 \x03(\v2\x16.baton.wire.v1.CommandR\bcommands\"\xd8%\n" +
+	"\bcommands\x18\x03 \x03(\v2\x16.baton.wire.v1.CommandR\bcommands\"\xec%\n" +
 	"\aCommand\x12?\n" +
 	"\finit_cluster\x18\x02 \x01(\v2\x1a.baton.wire.v1.InitClusterH\x00R\vinitCluster\x12H\n" +
 	"\x0fregister_worker\x18\x03 \x01(\v2\x1d.baton.wire.v1.RegisterWorkerH\x00R\x0eregisterWorker\x12?\n" +
@@ -18128,9 +18228,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\n" +
 	"fence_cell\x18\xba\x04 \x01(\v2\x18.baton.wire.v1.FenceCellH\x00R\tfenceCell\x12F\n" +
 	"\x0ereconcile_cell\x18\xbb\x04 \x01(\v2\x1c.baton.wire.v1.ReconcileCellH\x00R\rreconcileCell\x12F\n" +
-	"\x0epurge_sessions\x18\xbc\x04 \x01(\v2\x1c.baton.wire.v1.PurgeSessionsH\x00R\rpurgeSessions\x12:\n" +
-	"\n" +
-	"bind_close\x18\xd8\x04 \x01(\v2\x18.baton.wire.v1.BindCloseH\x00R\tbindClose\x12-\n" +
+	"\x0epurge_sessions\x18\xbc\x04 \x01(\v2\x1c.baton.wire.v1.PurgeSessionsH\x00R\rpurgeSessions\x12-\n" +
 	"\x05sleep\x18\xd9\x04 \x01(\v2\x14.baton.wire.v1.SleepH\x00R\x05sleep\x12F\n" +
 	"\x0eexport_unowned\x18\xda\x04 \x01(\v2\x1c.baton.wire.v1.ExportUnownedH\x00R\rexportUnowned\x12:\n" +
 	"\n" +
@@ -18149,8 +18247,9 @@ const file_wire_log_proto_rawDesc = "" +
 	"\tset_trust\x18\xef\x04 \x01(\v2\x17.baton.wire.v1.SetTrustH\x00R\bsetTrust\x12C\n" +
 	"\rbegin_erasure\x18\xf0\x04 \x01(\v2\x1b.baton.wire.v1.BeginErasureH\x00R\fbeginErasure\x12C\n" +
 	"\rsweep_erasure\x18\xf1\x04 \x01(\v2\x1b.baton.wire.v1.SweepErasureH\x00R\fsweepErasure\x12C\n" +
-	"\rrenew_session\x18\x80\x05 \x01(\v2\x1b.baton.wire.v1.RenewSessionH\x00R\frenewSessionB\x06\n" +
-	"\x04kind\"\xb7\x06\n" +
+	"\rrenew_session\x18\x80\x05 \x01(\v2\x1b.baton.wire.v1.RenewSessionH\x00R\frenewSession\x12F\n" +
+	"\x0erecord_refusal\x18\x81\x05 \x01(\v2\x1c.baton.wire.v1.RecordRefusalH\x00R\rrecordRefusalB\x06\n" +
+	"\x04kindJ\x06\b\xd8\x04\x10\xd9\x04\"\xb7\x06\n" +
 	"\x06Result\x12'\n" +
 	"\x04code\x18\x01 \x01(\x0e2\x13.baton.wire.v1.CodeR\x04code\x12\x1a\n" +
 	"\bposition\x18\x02 \x01(\x04R\bposition\x12\x16\n" +
@@ -18254,7 +18353,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x02by\x18\x05 \x01(\tR\x02by\"@\n" +
 	"\fRemoveWorker\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12 \n" +
-	"\vincarnation\x18\x02 \x01(\x04R\vincarnation\"\x86\x03\n" +
+	"\vincarnation\x18\x02 \x01(\x04R\vincarnation\"\xb3\x03\n" +
 	"\vOpenSession\x12\x18\n" +
 	"\asession\x18\x01 \x01(\tR\asession\x12\x14\n" +
 	"\x05nonce\x18\x02 \x01(\fR\x05nonce\x12\x1f\n" +
@@ -18271,7 +18370,8 @@ const file_wire_log_proto_rawDesc = "" +
 	"\tissued_us\x18\x8e\x01 \x01(\x03R\bissuedUs\x12\x15\n" +
 	"\x05again\x18\xbc\x05 \x01(\bR\x05again\x12\x15\n" +
 	"\x05token\x18\xc8\x05 \x01(\tR\x05token\x12\x16\n" +
-	"\x06is_new\x18\xd0\x05 \x01(\bR\x05isNew\"\xfe\x02\n" +
+	"\x06is_new\x18\xd0\x05 \x01(\bR\x05isNew\x12+\n" +
+	"\x04keys\x18\t \x01(\v2\x17.baton.wire.v1.OpenKeysR\x04keys\"\xfe\x02\n" +
 	"\x06Attach\x12\x18\n" +
 	"\asession\x18\x01 \x01(\tR\asession\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12*\n" +
@@ -18599,19 +18699,21 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x05owner\x18\x03 \x01(\v2\x14.baton.wire.v1.OwnerR\x05owner\x12\x16\n" +
 	"\x06client\x18\x04 \x01(\fR\x06client\x12\x10\n" +
 	"\x03ack\x18\x05 \x01(\x04R\x03ack\x12\x19\n" +
-	"\bpush_ack\x18\x06 \x01(\x04R\apushAck\"j\n" +
+	"\bpush_ack\x18\x06 \x01(\x04R\apushAck\"\x96\x01\n" +
 	"\fCloseSession\x12\x18\n" +
 	"\asession\x18\x01 \x01(\tR\asession\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12*\n" +
-	"\x05owner\x18\x03 \x01(\v2\x14.baton.wire.v1.OwnerR\x05owner\"`\n" +
+	"\x05owner\x18\x03 \x01(\v2\x14.baton.wire.v1.OwnerR\x05owner\x12*\n" +
+	"\x03key\x18\x04 \x01(\v2\x18.baton.wire.v1.KeyedCallR\x03key\"`\n" +
 	"\fRenewSession\x12\x18\n" +
 	"\asession\x18\x01 \x01(\tR\asession\x12\x1f\n" +
 	"\vfirst_epoch\x18\x02 \x01(\x04R\n" +
 	"firstEpoch\x12\x15\n" +
-	"\x06ttl_us\x18\x03 \x01(\x04R\x05ttlUs\">\n" +
+	"\x06ttl_us\x18\x03 \x01(\x04R\x05ttlUs\"j\n" +
 	"\fCloseUnowned\x12\x18\n" +
 	"\asession\x18\x01 \x01(\tR\asession\x12\x14\n" +
-	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\"\x82\x03\n" +
+	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12*\n" +
+	"\x03key\x18\x03 \x01(\v2\x18.baton.wire.v1.KeyedCallR\x03key\"\x82\x03\n" +
 	"\fBeginRestore\x12\x18\n" +
 	"\asession\x18\x01 \x01(\tR\asession\x12\x14\n" +
 	"\x05nonce\x18\x02 \x01(\fR\x05nonce\x12\x1c\n" +
@@ -18651,12 +18753,18 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x05abort\x18\x05 \x01(\bR\x05abort\x12;\n" +
 	"\vrevocations\x18\x06 \x03(\v2\x19.baton.wire.v1.RevocationR\vrevocations\x12\x0e\n" +
 	"\x02by\x18\a \x01(\tR\x02by\x12\x1a\n" +
-	"\bimported\x18\b \x01(\bR\bimported\"r\n" +
-	"\tBindClose\x12\x18\n" +
+	"\bimported\x18\b \x01(\bR\bimported\"\xd4\x01\n" +
+	"\rRecordRefusal\x12\x18\n" +
 	"\asession\x18\x01 \x01(\tR\asession\x12\x1f\n" +
 	"\vfirst_epoch\x18\x02 \x01(\x04R\n" +
 	"firstEpoch\x12*\n" +
-	"\x03key\x18\x03 \x01(\v2\x18.baton.wire.v1.KeyedCallR\x03key\"\xd4\x01\n" +
+	"\x03key\x18\x03 \x01(\v2\x18.baton.wire.v1.KeyedCallR\x03key\x12'\n" +
+	"\x04code\x18\x04 \x01(\x0e2\x13.baton.wire.v1.CodeR\x04code\x12\x18\n" +
+	"\amessage\x18\x05 \x01(\tR\amessage\x12\x19\n" +
+	"\bis_close\x18\x06 \x01(\bR\aisClose\"d\n" +
+	"\bOpenKeys\x12*\n" +
+	"\x03own\x18\x01 \x01(\v2\x18.baton.wire.v1.KeyedCallR\x03own\x12,\n" +
+	"\x04call\x18\x02 \x01(\v2\x18.baton.wire.v1.KeyedCallR\x04call\"\xd4\x01\n" +
 	"\x06Assign\x12\x18\n" +
 	"\asession\x18\x01 \x01(\tR\asession\x12\x1a\n" +
 	"\breplaces\x18\x02 \x01(\x04R\breplaces\x12*\n" +
@@ -19788,7 +19896,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x12CELL_STATE_LEAVING\x10\x03B.Z,github.com/baton-cluster/baton/internal/wireb\x06proto3"
 
 var file_wire_log_proto_enumTypes = make([]protoimpl.EnumInfo, 13)
-var file_wire_log_proto_msgTypes = make([]protoimpl.MessageInfo, 203)
+var file_wire_log_proto_msgTypes = make([]protoimpl.MessageInfo, 204)
 var file_wire_log_proto_goTypes = []any{
 	(WorkerState)(0),          // 0: baton.wire.v1.WorkerState
 	(TimerKind)(0),            // 1: baton.wire.v1.TimerKind
@@ -19865,151 +19973,152 @@ var file_wire_log_proto_goTypes = []any{
 	(*StageRestore)(nil),      // 72: baton.wire.v1.StageRestore
 	(*RestorePage)(nil),       // 73: baton.wire.v1.RestorePage
 	(*EndRestore)(nil),        // 74: baton.wire.v1.EndRestore
-	(*BindClose)(nil),         // 75: baton.wire.v1.BindClose
-	(*Assign)(nil),            // 76: baton.wire.v1.Assign
-	(*Inherit)(nil),           // 77: baton.wire.v1.Inherit
-	(*Expire)(nil),            // 78: baton.wire.v1.Expire
-	(*BeginMigration)(nil),    // 79: baton.wire.v1.BeginMigration
-	(*Label)(nil),             // 80: baton.wire.v1.Label
-	(*CommitPivot)(nil),       // 81: baton.wire.v1.CommitPivot
-	(*BatchedPivot)(nil),      // 82: baton.wire.v1.BatchedPivot
-	(*AbortMigration)(nil),    // 83: baton.wire.v1.AbortMigration
-	(*EndMigration)(nil),      // 84: baton.wire.v1.EndMigration
-	(*MoveIdle)(nil),          // 85: baton.wire.v1.MoveIdle
-	(*Sleep)(nil),             // 86: baton.wire.v1.Sleep
-	(*ReportDisk)(nil),        // 87: baton.wire.v1.ReportDisk
-	(*ReportLag)(nil),         // 88: baton.wire.v1.ReportLag
-	(*ReportApps)(nil),        // 89: baton.wire.v1.ReportApps
-	(*ReadMarker)(nil),        // 90: baton.wire.v1.ReadMarker
-	(*Locate)(nil),            // 91: baton.wire.v1.Locate
-	(*Tick)(nil),              // 92: baton.wire.v1.Tick
-	(*SyncTime)(nil),          // 93: baton.wire.v1.SyncTime
-	(*Pace)(nil),              // 94: baton.wire.v1.Pace
-	(*PlannedMove)(nil),       // 95: baton.wire.v1.PlannedMove
-	(*StartJob)(nil),          // 96: baton.wire.v1.StartJob
-	(*UpdateJob)(nil),         // 97: baton.wire.v1.UpdateJob
-	(*EndJob)(nil),            // 98: baton.wire.v1.EndJob
-	(*RotateKeys)(nil),        // 99: baton.wire.v1.RotateKeys
-	(*MakeJoinToken)(nil),     // 100: baton.wire.v1.MakeJoinToken
-	(*UseJoinToken)(nil),      // 101: baton.wire.v1.UseJoinToken
-	(*RevokeJoinToken)(nil),   // 102: baton.wire.v1.RevokeJoinToken
-	(*KeyWrite)(nil),          // 103: baton.wire.v1.KeyWrite
-	(*KeyOp)(nil),             // 104: baton.wire.v1.KeyOp
-	(*KeyReply)(nil),          // 105: baton.wire.v1.KeyReply
-	(*KeyAnswer)(nil),         // 106: baton.wire.v1.KeyAnswer
-	(*KeyRow)(nil),            // 107: baton.wire.v1.KeyRow
-	(*KeyHistory)(nil),        // 108: baton.wire.v1.KeyHistory
-	(*KeyRemoval)(nil),        // 109: baton.wire.v1.KeyRemoval
-	(*KeyWriter)(nil),         // 110: baton.wire.v1.KeyWriter
-	(*KeyAnswered)(nil),       // 111: baton.wire.v1.KeyAnswered
-	(*SetLimits)(nil),         // 112: baton.wire.v1.SetLimits
-	(*AccessRules)(nil),       // 113: baton.wire.v1.AccessRules
-	(*AccessRule)(nil),        // 114: baton.wire.v1.AccessRule
-	(*Tuning)(nil),            // 115: baton.wire.v1.Tuning
-	(*Quota)(nil),             // 116: baton.wire.v1.Quota
-	(*KeyQuota)(nil),          // 117: baton.wire.v1.KeyQuota
-	(*NoteAct)(nil),           // 118: baton.wire.v1.NoteAct
-	(*Revoke)(nil),            // 119: baton.wire.v1.Revoke
-	(*APIToken)(nil),          // 120: baton.wire.v1.APIToken
-	(*CreateAPIToken)(nil),    // 121: baton.wire.v1.CreateAPIToken
-	(*Maker)(nil),             // 122: baton.wire.v1.Maker
-	(*Trust)(nil),             // 123: baton.wire.v1.Trust
-	(*Credential)(nil),        // 124: baton.wire.v1.Credential
-	(*Succession)(nil),        // 125: baton.wire.v1.Succession
-	(*SealedKeys)(nil),        // 126: baton.wire.v1.SealedKeys
-	(*BackupPolicy)(nil),      // 127: baton.wire.v1.BackupPolicy
-	(*BackupMakers)(nil),      // 128: baton.wire.v1.BackupMakers
-	(*BackupPause)(nil),       // 129: baton.wire.v1.BackupPause
-	(*SetBackupPolicy)(nil),   // 130: baton.wire.v1.SetBackupPolicy
-	(*ArchiveProgress)(nil),   // 131: baton.wire.v1.ArchiveProgress
-	(*ArchiveManifest)(nil),   // 132: baton.wire.v1.ArchiveManifest
-	(*ArchiveSpan)(nil),       // 133: baton.wire.v1.ArchiveSpan
-	(*ArchiveClock)(nil),      // 134: baton.wire.v1.ArchiveClock
-	(*TimeDoubt)(nil),         // 135: baton.wire.v1.TimeDoubt
-	(*ArchiveInspection)(nil), // 136: baton.wire.v1.ArchiveInspection
-	(*NoteArchive)(nil),       // 137: baton.wire.v1.NoteArchive
-	(*ArchivedFile)(nil),      // 138: baton.wire.v1.ArchivedFile
-	(*SegmentRecord)(nil),     // 139: baton.wire.v1.SegmentRecord
-	(*SegmentBegin)(nil),      // 140: baton.wire.v1.SegmentBegin
-	(*SegmentEntry)(nil),      // 141: baton.wire.v1.SegmentEntry
-	(*SegmentEnd)(nil),        // 142: baton.wire.v1.SegmentEnd
-	(*SetTrust)(nil),          // 143: baton.wire.v1.SetTrust
-	(*LockOut)(nil),           // 144: baton.wire.v1.LockOut
-	(*RevokeAPIToken)(nil),    // 145: baton.wire.v1.RevokeAPIToken
-	(*LiftRevocation)(nil),    // 146: baton.wire.v1.LiftRevocation
-	(*ReplaceSecret)(nil),     // 147: baton.wire.v1.ReplaceSecret
-	(*NoteRun)(nil),           // 148: baton.wire.v1.NoteRun
-	(*Suspects)(nil),          // 149: baton.wire.v1.Suspects
-	(*RaiseLevel)(nil),        // 150: baton.wire.v1.RaiseLevel
-	(*ClusterRow)(nil),        // 151: baton.wire.v1.ClusterRow
-	(*WallClock)(nil),         // 152: baton.wire.v1.WallClock
-	(*TimeJump)(nil),          // 153: baton.wire.v1.TimeJump
-	(*OperatorAct)(nil),       // 154: baton.wire.v1.OperatorAct
-	(*JoinToken)(nil),         // 155: baton.wire.v1.JoinToken
-	(*JoinTokenUse)(nil),      // 156: baton.wire.v1.JoinTokenUse
-	(*KeyGeneration)(nil),     // 157: baton.wire.v1.KeyGeneration
-	(*WorkerRow)(nil),         // 158: baton.wire.v1.WorkerRow
-	(*Attachment)(nil),        // 159: baton.wire.v1.Attachment
-	(*CachedReply)(nil),       // 160: baton.wire.v1.CachedReply
-	(*ClientWindow)(nil),      // 161: baton.wire.v1.ClientWindow
-	(*Push)(nil),              // 162: baton.wire.v1.Push
-	(*OwnerChange)(nil),       // 163: baton.wire.v1.OwnerChange
-	(*SessionRow)(nil),        // 164: baton.wire.v1.SessionRow
-	(*Migration)(nil),         // 165: baton.wire.v1.Migration
-	(*Job)(nil),               // 166: baton.wire.v1.Job
-	(*PauseBucket)(nil),       // 167: baton.wire.v1.PauseBucket
-	(*Closed)(nil),            // 168: baton.wire.v1.Closed
-	(*Revocation)(nil),        // 169: baton.wire.v1.Revocation
-	(*Row)(nil),               // 170: baton.wire.v1.Row
-	(*SnapshotRecord)(nil),    // 171: baton.wire.v1.SnapshotRecord
-	(*SnapshotBegin)(nil),     // 172: baton.wire.v1.SnapshotBegin
-	(*SnapshotEnd)(nil),       // 173: baton.wire.v1.SnapshotEnd
-	(*SlotRange)(nil),         // 174: baton.wire.v1.SlotRange
-	(*Handoff)(nil),           // 175: baton.wire.v1.Handoff
-	(*CellMember)(nil),        // 176: baton.wire.v1.CellMember
-	(*CellList)(nil),          // 177: baton.wire.v1.CellList
-	(*CellRecord)(nil),        // 178: baton.wire.v1.CellRecord
-	(*Settings)(nil),          // 179: baton.wire.v1.Settings
-	(*RevocationRange)(nil),   // 180: baton.wire.v1.RevocationRange
-	(*CellRow)(nil),           // 181: baton.wire.v1.CellRow
-	(*CellRecovery)(nil),      // 182: baton.wire.v1.CellRecovery
-	(*CellLink)(nil),          // 183: baton.wire.v1.CellLink
-	(*MessageRef)(nil),        // 184: baton.wire.v1.MessageRef
-	(*Receipt)(nil),           // 185: baton.wire.v1.Receipt
-	(*Parcel)(nil),            // 186: baton.wire.v1.Parcel
-	(*ParcelPage)(nil),        // 187: baton.wire.v1.ParcelPage
-	(*ItemPiece)(nil),         // 188: baton.wire.v1.ItemPiece
-	(*CopyItems)(nil),         // 189: baton.wire.v1.CopyItems
-	(*ExportUnowned)(nil),     // 190: baton.wire.v1.ExportUnowned
-	(*CellVersion)(nil),       // 191: baton.wire.v1.CellVersion
-	(*NewCell)(nil),           // 192: baton.wire.v1.NewCell
-	(*AddCell)(nil),           // 193: baton.wire.v1.AddCell
-	(*SetCellState)(nil),      // 194: baton.wire.v1.SetCellState
-	(*PauseHandoffs)(nil),     // 195: baton.wire.v1.PauseHandoffs
-	(*RetireCell)(nil),        // 196: baton.wire.v1.RetireCell
-	(*RemoveCell)(nil),        // 197: baton.wire.v1.RemoveCell
-	(*CopyRoster)(nil),        // 198: baton.wire.v1.CopyRoster
-	(*ExpectSlots)(nil),       // 199: baton.wire.v1.ExpectSlots
-	(*OfferSlots)(nil),        // 200: baton.wire.v1.OfferSlots
-	(*ImportSessions)(nil),    // 201: baton.wire.v1.ImportSessions
-	(*CedeSlots)(nil),         // 202: baton.wire.v1.CedeSlots
-	(*OwnSlots)(nil),          // 203: baton.wire.v1.OwnSlots
-	(*ForgetSlots)(nil),       // 204: baton.wire.v1.ForgetSlots
-	(*DispatchMessages)(nil),  // 205: baton.wire.v1.DispatchMessages
-	(*DeliverMessages)(nil),   // 206: baton.wire.v1.DeliverMessages
-	(*SettleMessages)(nil),    // 207: baton.wire.v1.SettleMessages
-	(*FenceCell)(nil),         // 208: baton.wire.v1.FenceCell
-	(*CellReport)(nil),        // 209: baton.wire.v1.CellReport
-	(*ReconcileCell)(nil),     // 210: baton.wire.v1.ReconcileCell
-	(*PurgeSessions)(nil),     // 211: baton.wire.v1.PurgeSessions
-	(*BeginErasure)(nil),      // 212: baton.wire.v1.BeginErasure
-	(*SweepErasure)(nil),      // 213: baton.wire.v1.SweepErasure
-	(*Erasure)(nil),           // 214: baton.wire.v1.Erasure
-	(*Suspects_Run)(nil),      // 215: baton.wire.v1.Suspects.Run
-	(Code)(0),                 // 216: baton.wire.v1.Code
-	(*Login)(nil),             // 217: baton.wire.v1.Login
-	(*StreamEnd)(nil),         // 218: baton.wire.v1.StreamEnd
-	(Permission)(0),           // 219: baton.wire.v1.Permission
+	(*RecordRefusal)(nil),     // 75: baton.wire.v1.RecordRefusal
+	(*OpenKeys)(nil),          // 76: baton.wire.v1.OpenKeys
+	(*Assign)(nil),            // 77: baton.wire.v1.Assign
+	(*Inherit)(nil),           // 78: baton.wire.v1.Inherit
+	(*Expire)(nil),            // 79: baton.wire.v1.Expire
+	(*BeginMigration)(nil),    // 80: baton.wire.v1.BeginMigration
+	(*Label)(nil),             // 81: baton.wire.v1.Label
+	(*CommitPivot)(nil),       // 82: baton.wire.v1.CommitPivot
+	(*BatchedPivot)(nil),      // 83: baton.wire.v1.BatchedPivot
+	(*AbortMigration)(nil),    // 84: baton.wire.v1.AbortMigration
+	(*EndMigration)(nil),      // 85: baton.wire.v1.EndMigration
+	(*MoveIdle)(nil),          // 86: baton.wire.v1.MoveIdle
+	(*Sleep)(nil),             // 87: baton.wire.v1.Sleep
+	(*ReportDisk)(nil),        // 88: baton.wire.v1.ReportDisk
+	(*ReportLag)(nil),         // 89: baton.wire.v1.ReportLag
+	(*ReportApps)(nil),        // 90: baton.wire.v1.ReportApps
+	(*ReadMarker)(nil),        // 91: baton.wire.v1.ReadMarker
+	(*Locate)(nil),            // 92: baton.wire.v1.Locate
+	(*Tick)(nil),              // 93: baton.wire.v1.Tick
+	(*SyncTime)(nil),          // 94: baton.wire.v1.SyncTime
+	(*Pace)(nil),              // 95: baton.wire.v1.Pace
+	(*PlannedMove)(nil),       // 96: baton.wire.v1.PlannedMove
+	(*StartJob)(nil),          // 97: baton.wire.v1.StartJob
+	(*UpdateJob)(nil),         // 98: baton.wire.v1.UpdateJob
+	(*EndJob)(nil),            // 99: baton.wire.v1.EndJob
+	(*RotateKeys)(nil),        // 100: baton.wire.v1.RotateKeys
+	(*MakeJoinToken)(nil),     // 101: baton.wire.v1.MakeJoinToken
+	(*UseJoinToken)(nil),      // 102: baton.wire.v1.UseJoinToken
+	(*RevokeJoinToken)(nil),   // 103: baton.wire.v1.RevokeJoinToken
+	(*KeyWrite)(nil),          // 104: baton.wire.v1.KeyWrite
+	(*KeyOp)(nil),             // 105: baton.wire.v1.KeyOp
+	(*KeyReply)(nil),          // 106: baton.wire.v1.KeyReply
+	(*KeyAnswer)(nil),         // 107: baton.wire.v1.KeyAnswer
+	(*KeyRow)(nil),            // 108: baton.wire.v1.KeyRow
+	(*KeyHistory)(nil),        // 109: baton.wire.v1.KeyHistory
+	(*KeyRemoval)(nil),        // 110: baton.wire.v1.KeyRemoval
+	(*KeyWriter)(nil),         // 111: baton.wire.v1.KeyWriter
+	(*KeyAnswered)(nil),       // 112: baton.wire.v1.KeyAnswered
+	(*SetLimits)(nil),         // 113: baton.wire.v1.SetLimits
+	(*AccessRules)(nil),       // 114: baton.wire.v1.AccessRules
+	(*AccessRule)(nil),        // 115: baton.wire.v1.AccessRule
+	(*Tuning)(nil),            // 116: baton.wire.v1.Tuning
+	(*Quota)(nil),             // 117: baton.wire.v1.Quota
+	(*KeyQuota)(nil),          // 118: baton.wire.v1.KeyQuota
+	(*NoteAct)(nil),           // 119: baton.wire.v1.NoteAct
+	(*Revoke)(nil),            // 120: baton.wire.v1.Revoke
+	(*APIToken)(nil),          // 121: baton.wire.v1.APIToken
+	(*CreateAPIToken)(nil),    // 122: baton.wire.v1.CreateAPIToken
+	(*Maker)(nil),             // 123: baton.wire.v1.Maker
+	(*Trust)(nil),             // 124: baton.wire.v1.Trust
+	(*Credential)(nil),        // 125: baton.wire.v1.Credential
+	(*Succession)(nil),        // 126: baton.wire.v1.Succession
+	(*SealedKeys)(nil),        // 127: baton.wire.v1.SealedKeys
+	(*BackupPolicy)(nil),      // 128: baton.wire.v1.BackupPolicy
+	(*BackupMakers)(nil),      // 129: baton.wire.v1.BackupMakers
+	(*BackupPause)(nil),       // 130: baton.wire.v1.BackupPause
+	(*SetBackupPolicy)(nil),   // 131: baton.wire.v1.SetBackupPolicy
+	(*ArchiveProgress)(nil),   // 132: baton.wire.v1.ArchiveProgress
+	(*ArchiveManifest)(nil),   // 133: baton.wire.v1.ArchiveManifest
+	(*ArchiveSpan)(nil),       // 134: baton.wire.v1.ArchiveSpan
+	(*ArchiveClock)(nil),      // 135: baton.wire.v1.ArchiveClock
+	(*TimeDoubt)(nil),         // 136: baton.wire.v1.TimeDoubt
+	(*ArchiveInspection)(nil), // 137: baton.wire.v1.ArchiveInspection
+	(*NoteArchive)(nil),       // 138: baton.wire.v1.NoteArchive
+	(*ArchivedFile)(nil),      // 139: baton.wire.v1.ArchivedFile
+	(*SegmentRecord)(nil),     // 140: baton.wire.v1.SegmentRecord
+	(*SegmentBegin)(nil),      // 141: baton.wire.v1.SegmentBegin
+	(*SegmentEntry)(nil),      // 142: baton.wire.v1.SegmentEntry
+	(*SegmentEnd)(nil),        // 143: baton.wire.v1.SegmentEnd
+	(*SetTrust)(nil),          // 144: baton.wire.v1.SetTrust
+	(*LockOut)(nil),           // 145: baton.wire.v1.LockOut
+	(*RevokeAPIToken)(nil),    // 146: baton.wire.v1.RevokeAPIToken
+	(*LiftRevocation)(nil),    // 147: baton.wire.v1.LiftRevocation
+	(*ReplaceSecret)(nil),     // 148: baton.wire.v1.ReplaceSecret
+	(*NoteRun)(nil),           // 149: baton.wire.v1.NoteRun
+	(*Suspects)(nil),          // 150: baton.wire.v1.Suspects
+	(*RaiseLevel)(nil),        // 151: baton.wire.v1.RaiseLevel
+	(*ClusterRow)(nil),        // 152: baton.wire.v1.ClusterRow
+	(*WallClock)(nil),         // 153: baton.wire.v1.WallClock
+	(*TimeJump)(nil),          // 154: baton.wire.v1.TimeJump
+	(*OperatorAct)(nil),       // 155: baton.wire.v1.OperatorAct
+	(*JoinToken)(nil),         // 156: baton.wire.v1.JoinToken
+	(*JoinTokenUse)(nil),      // 157: baton.wire.v1.JoinTokenUse
+	(*KeyGeneration)(nil),     // 158: baton.wire.v1.KeyGeneration
+	(*WorkerRow)(nil),         // 159: baton.wire.v1.WorkerRow
+	(*Attachment)(nil),        // 160: baton.wire.v1.Attachment
+	(*CachedReply)(nil),       // 161: baton.wire.v1.CachedReply
+	(*ClientWindow)(nil),      // 162: baton.wire.v1.ClientWindow
+	(*Push)(nil),              // 163: baton.wire.v1.Push
+	(*OwnerChange)(nil),       // 164: baton.wire.v1.OwnerChange
+	(*SessionRow)(nil),        // 165: baton.wire.v1.SessionRow
+	(*Migration)(nil),         // 166: baton.wire.v1.Migration
+	(*Job)(nil),               // 167: baton.wire.v1.Job
+	(*PauseBucket)(nil),       // 168: baton.wire.v1.PauseBucket
+	(*Closed)(nil),            // 169: baton.wire.v1.Closed
+	(*Revocation)(nil),        // 170: baton.wire.v1.Revocation
+	(*Row)(nil),               // 171: baton.wire.v1.Row
+	(*SnapshotRecord)(nil),    // 172: baton.wire.v1.SnapshotRecord
+	(*SnapshotBegin)(nil),     // 173: baton.wire.v1.SnapshotBegin
+	(*SnapshotEnd)(nil),       // 174: baton.wire.v1.SnapshotEnd
+	(*SlotRange)(nil),         // 175: baton.wire.v1.SlotRange
+	(*Handoff)(nil),           // 176: baton.wire.v1.Handoff
+	(*CellMember)(nil),        // 177: baton.wire.v1.CellMember
+	(*CellList)(nil),          // 178: baton.wire.v1.CellList
+	(*CellRecord)(nil),        // 179: baton.wire.v1.CellRecord
+	(*Settings)(nil),          // 180: baton.wire.v1.Settings
+	(*RevocationRange)(nil),   // 181: baton.wire.v1.RevocationRange
+	(*CellRow)(nil),           // 182: baton.wire.v1.CellRow
+	(*CellRecovery)(nil),      // 183: baton.wire.v1.CellRecovery
+	(*CellLink)(nil),          // 184: baton.wire.v1.CellLink
+	(*MessageRef)(nil),        // 185: baton.wire.v1.MessageRef
+	(*Receipt)(nil),           // 186: baton.wire.v1.Receipt
+	(*Parcel)(nil),            // 187: baton.wire.v1.Parcel
+	(*ParcelPage)(nil),        // 188: baton.wire.v1.ParcelPage
+	(*ItemPiece)(nil),         // 189: baton.wire.v1.ItemPiece
+	(*CopyItems)(nil),         // 190: baton.wire.v1.CopyItems
+	(*ExportUnowned)(nil),     // 191: baton.wire.v1.ExportUnowned
+	(*CellVersion)(nil),       // 192: baton.wire.v1.CellVersion
+	(*NewCell)(nil),           // 193: baton.wire.v1.NewCell
+	(*AddCell)(nil),           // 194: baton.wire.v1.AddCell
+	(*SetCellState)(nil),      // 195: baton.wire.v1.SetCellState
+	(*PauseHandoffs)(nil),     // 196: baton.wire.v1.PauseHandoffs
+	(*RetireCell)(nil),        // 197: baton.wire.v1.RetireCell
+	(*RemoveCell)(nil),        // 198: baton.wire.v1.RemoveCell
+	(*CopyRoster)(nil),        // 199: baton.wire.v1.CopyRoster
+	(*ExpectSlots)(nil),       // 200: baton.wire.v1.ExpectSlots
+	(*OfferSlots)(nil),        // 201: baton.wire.v1.OfferSlots
+	(*ImportSessions)(nil),    // 202: baton.wire.v1.ImportSessions
+	(*CedeSlots)(nil),         // 203: baton.wire.v1.CedeSlots
+	(*OwnSlots)(nil),          // 204: baton.wire.v1.OwnSlots
+	(*ForgetSlots)(nil),       // 205: baton.wire.v1.ForgetSlots
+	(*DispatchMessages)(nil),  // 206: baton.wire.v1.DispatchMessages
+	(*DeliverMessages)(nil),   // 207: baton.wire.v1.DeliverMessages
+	(*SettleMessages)(nil),    // 208: baton.wire.v1.SettleMessages
+	(*FenceCell)(nil),         // 209: baton.wire.v1.FenceCell
+	(*CellReport)(nil),        // 210: baton.wire.v1.CellReport
+	(*ReconcileCell)(nil),     // 211: baton.wire.v1.ReconcileCell
+	(*PurgeSessions)(nil),     // 212: baton.wire.v1.PurgeSessions
+	(*BeginErasure)(nil),      // 213: baton.wire.v1.BeginErasure
+	(*SweepErasure)(nil),      // 214: baton.wire.v1.SweepErasure
+	(*Erasure)(nil),           // 215: baton.wire.v1.Erasure
+	(*Suspects_Run)(nil),      // 216: baton.wire.v1.Suspects.Run
+	(Code)(0),                 // 217: baton.wire.v1.Code
+	(*Login)(nil),             // 218: baton.wire.v1.Login
+	(*StreamEnd)(nil),         // 219: baton.wire.v1.StreamEnd
+	(Permission)(0),           // 220: baton.wire.v1.Permission
 }
 var file_wire_log_proto_depIdxs = []int32{
 	14,  // 0: baton.wire.v1.Entry.commands:type_name -> baton.wire.v1.Command
@@ -20025,341 +20134,347 @@ var file_wire_log_proto_depIdxs = []int32{
 	66,  // 10: baton.wire.v1.Command.cancel:type_name -> baton.wire.v1.Cancel
 	67,  // 11: baton.wire.v1.Command.ack:type_name -> baton.wire.v1.Ack
 	68,  // 12: baton.wire.v1.Command.close:type_name -> baton.wire.v1.CloseSession
-	76,  // 13: baton.wire.v1.Command.assign:type_name -> baton.wire.v1.Assign
-	78,  // 14: baton.wire.v1.Command.expire:type_name -> baton.wire.v1.Expire
-	79,  // 15: baton.wire.v1.Command.begin:type_name -> baton.wire.v1.BeginMigration
-	81,  // 16: baton.wire.v1.Command.pivot:type_name -> baton.wire.v1.CommitPivot
-	83,  // 17: baton.wire.v1.Command.abort:type_name -> baton.wire.v1.AbortMigration
-	84,  // 18: baton.wire.v1.Command.end:type_name -> baton.wire.v1.EndMigration
-	90,  // 19: baton.wire.v1.Command.read_marker:type_name -> baton.wire.v1.ReadMarker
-	91,  // 20: baton.wire.v1.Command.locate:type_name -> baton.wire.v1.Locate
-	92,  // 21: baton.wire.v1.Command.tick:type_name -> baton.wire.v1.Tick
-	96,  // 22: baton.wire.v1.Command.start_job:type_name -> baton.wire.v1.StartJob
-	97,  // 23: baton.wire.v1.Command.update_job:type_name -> baton.wire.v1.UpdateJob
-	98,  // 24: baton.wire.v1.Command.end_job:type_name -> baton.wire.v1.EndJob
-	99,  // 25: baton.wire.v1.Command.rotate_keys:type_name -> baton.wire.v1.RotateKeys
+	77,  // 13: baton.wire.v1.Command.assign:type_name -> baton.wire.v1.Assign
+	79,  // 14: baton.wire.v1.Command.expire:type_name -> baton.wire.v1.Expire
+	80,  // 15: baton.wire.v1.Command.begin:type_name -> baton.wire.v1.BeginMigration
+	82,  // 16: baton.wire.v1.Command.pivot:type_name -> baton.wire.v1.CommitPivot
+	84,  // 17: baton.wire.v1.Command.abort:type_name -> baton.wire.v1.AbortMigration
+	85,  // 18: baton.wire.v1.Command.end:type_name -> baton.wire.v1.EndMigration
+	91,  // 19: baton.wire.v1.Command.read_marker:type_name -> baton.wire.v1.ReadMarker
+	92,  // 20: baton.wire.v1.Command.locate:type_name -> baton.wire.v1.Locate
+	93,  // 21: baton.wire.v1.Command.tick:type_name -> baton.wire.v1.Tick
+	97,  // 22: baton.wire.v1.Command.start_job:type_name -> baton.wire.v1.StartJob
+	98,  // 23: baton.wire.v1.Command.update_job:type_name -> baton.wire.v1.UpdateJob
+	99,  // 24: baton.wire.v1.Command.end_job:type_name -> baton.wire.v1.EndJob
+	100, // 25: baton.wire.v1.Command.rotate_keys:type_name -> baton.wire.v1.RotateKeys
 	21,  // 26: baton.wire.v1.Command.set_lease:type_name -> baton.wire.v1.SetLease
 	26,  // 27: baton.wire.v1.Command.remove_worker:type_name -> baton.wire.v1.RemoveWorker
-	100, // 28: baton.wire.v1.Command.make_join_token:type_name -> baton.wire.v1.MakeJoinToken
-	101, // 29: baton.wire.v1.Command.use_join_token:type_name -> baton.wire.v1.UseJoinToken
-	102, // 30: baton.wire.v1.Command.revoke_join_token:type_name -> baton.wire.v1.RevokeJoinToken
-	130, // 31: baton.wire.v1.Command.set_backup_policy:type_name -> baton.wire.v1.SetBackupPolicy
-	137, // 32: baton.wire.v1.Command.note_archive:type_name -> baton.wire.v1.NoteArchive
-	77,  // 33: baton.wire.v1.Command.inherit:type_name -> baton.wire.v1.Inherit
-	103, // 34: baton.wire.v1.Command.key_write:type_name -> baton.wire.v1.KeyWrite
-	112, // 35: baton.wire.v1.Command.set_limits:type_name -> baton.wire.v1.SetLimits
-	118, // 36: baton.wire.v1.Command.note_act:type_name -> baton.wire.v1.NoteAct
-	150, // 37: baton.wire.v1.Command.raise_level:type_name -> baton.wire.v1.RaiseLevel
-	148, // 38: baton.wire.v1.Command.note_run:type_name -> baton.wire.v1.NoteRun
-	119, // 39: baton.wire.v1.Command.revoke:type_name -> baton.wire.v1.Revoke
-	146, // 40: baton.wire.v1.Command.lift_revocation:type_name -> baton.wire.v1.LiftRevocation
-	147, // 41: baton.wire.v1.Command.replace_secret:type_name -> baton.wire.v1.ReplaceSecret
-	85,  // 42: baton.wire.v1.Command.move_idle:type_name -> baton.wire.v1.MoveIdle
-	93,  // 43: baton.wire.v1.Command.sync_time:type_name -> baton.wire.v1.SyncTime
-	121, // 44: baton.wire.v1.Command.create_api_token:type_name -> baton.wire.v1.CreateAPIToken
-	145, // 45: baton.wire.v1.Command.revoke_api_token:type_name -> baton.wire.v1.RevokeAPIToken
-	193, // 46: baton.wire.v1.Command.add_cell:type_name -> baton.wire.v1.AddCell
-	194, // 47: baton.wire.v1.Command.set_cell_state:type_name -> baton.wire.v1.SetCellState
-	195, // 48: baton.wire.v1.Command.pause_handoffs:type_name -> baton.wire.v1.PauseHandoffs
-	196, // 49: baton.wire.v1.Command.retire_cell:type_name -> baton.wire.v1.RetireCell
-	197, // 50: baton.wire.v1.Command.remove_cell:type_name -> baton.wire.v1.RemoveCell
-	198, // 51: baton.wire.v1.Command.copy_roster:type_name -> baton.wire.v1.CopyRoster
-	199, // 52: baton.wire.v1.Command.expect_slots:type_name -> baton.wire.v1.ExpectSlots
-	200, // 53: baton.wire.v1.Command.offer_slots:type_name -> baton.wire.v1.OfferSlots
-	201, // 54: baton.wire.v1.Command.import_sessions:type_name -> baton.wire.v1.ImportSessions
-	202, // 55: baton.wire.v1.Command.cede_slots:type_name -> baton.wire.v1.CedeSlots
-	203, // 56: baton.wire.v1.Command.own_slots:type_name -> baton.wire.v1.OwnSlots
-	204, // 57: baton.wire.v1.Command.forget_slots:type_name -> baton.wire.v1.ForgetSlots
-	205, // 58: baton.wire.v1.Command.dispatch_messages:type_name -> baton.wire.v1.DispatchMessages
-	206, // 59: baton.wire.v1.Command.deliver_messages:type_name -> baton.wire.v1.DeliverMessages
-	207, // 60: baton.wire.v1.Command.settle_messages:type_name -> baton.wire.v1.SettleMessages
-	208, // 61: baton.wire.v1.Command.fence_cell:type_name -> baton.wire.v1.FenceCell
-	210, // 62: baton.wire.v1.Command.reconcile_cell:type_name -> baton.wire.v1.ReconcileCell
-	211, // 63: baton.wire.v1.Command.purge_sessions:type_name -> baton.wire.v1.PurgeSessions
-	75,  // 64: baton.wire.v1.Command.bind_close:type_name -> baton.wire.v1.BindClose
-	86,  // 65: baton.wire.v1.Command.sleep:type_name -> baton.wire.v1.Sleep
-	190, // 66: baton.wire.v1.Command.export_unowned:type_name -> baton.wire.v1.ExportUnowned
-	189, // 67: baton.wire.v1.Command.copy_items:type_name -> baton.wire.v1.CopyItems
-	87,  // 68: baton.wire.v1.Command.report_disk:type_name -> baton.wire.v1.ReportDisk
-	89,  // 69: baton.wire.v1.Command.report_apps:type_name -> baton.wire.v1.ReportApps
-	70,  // 70: baton.wire.v1.Command.close_unowned:type_name -> baton.wire.v1.CloseUnowned
-	88,  // 71: baton.wire.v1.Command.report_lag:type_name -> baton.wire.v1.ReportLag
-	71,  // 72: baton.wire.v1.Command.begin_restore:type_name -> baton.wire.v1.BeginRestore
-	72,  // 73: baton.wire.v1.Command.stage_restore:type_name -> baton.wire.v1.StageRestore
-	74,  // 74: baton.wire.v1.Command.end_restore:type_name -> baton.wire.v1.EndRestore
-	143, // 75: baton.wire.v1.Command.set_trust:type_name -> baton.wire.v1.SetTrust
-	212, // 76: baton.wire.v1.Command.begin_erasure:type_name -> baton.wire.v1.BeginErasure
-	213, // 77: baton.wire.v1.Command.sweep_erasure:type_name -> baton.wire.v1.SweepErasure
-	69,  // 78: baton.wire.v1.Command.renew_session:type_name -> baton.wire.v1.RenewSession
-	216, // 79: baton.wire.v1.Result.code:type_name -> baton.wire.v1.Code
+	101, // 28: baton.wire.v1.Command.make_join_token:type_name -> baton.wire.v1.MakeJoinToken
+	102, // 29: baton.wire.v1.Command.use_join_token:type_name -> baton.wire.v1.UseJoinToken
+	103, // 30: baton.wire.v1.Command.revoke_join_token:type_name -> baton.wire.v1.RevokeJoinToken
+	131, // 31: baton.wire.v1.Command.set_backup_policy:type_name -> baton.wire.v1.SetBackupPolicy
+	138, // 32: baton.wire.v1.Command.note_archive:type_name -> baton.wire.v1.NoteArchive
+	78,  // 33: baton.wire.v1.Command.inherit:type_name -> baton.wire.v1.Inherit
+	104, // 34: baton.wire.v1.Command.key_write:type_name -> baton.wire.v1.KeyWrite
+	113, // 35: baton.wire.v1.Command.set_limits:type_name -> baton.wire.v1.SetLimits
+	119, // 36: baton.wire.v1.Command.note_act:type_name -> baton.wire.v1.NoteAct
+	151, // 37: baton.wire.v1.Command.raise_level:type_name -> baton.wire.v1.RaiseLevel
+	149, // 38: baton.wire.v1.Command.note_run:type_name -> baton.wire.v1.NoteRun
+	120, // 39: baton.wire.v1.Command.revoke:type_name -> baton.wire.v1.Revoke
+	147, // 40: baton.wire.v1.Command.lift_revocation:type_name -> baton.wire.v1.LiftRevocation
+	148, // 41: baton.wire.v1.Command.replace_secret:type_name -> baton.wire.v1.ReplaceSecret
+	86,  // 42: baton.wire.v1.Command.move_idle:type_name -> baton.wire.v1.MoveIdle
+	94,  // 43: baton.wire.v1.Command.sync_time:type_name -> baton.wire.v1.SyncTime
+	122, // 44: baton.wire.v1.Command.create_api_token:type_name -> baton.wire.v1.CreateAPIToken
+	146, // 45: baton.wire.v1.Command.revoke_api_token:type_name -> baton.wire.v1.RevokeAPIToken
+	194, // 46: baton.wire.v1.Command.add_cell:type_name -> baton.wire.v1.AddCell
+	195, // 47: baton.wire.v1.Command.set_cell_state:type_name -> baton.wire.v1.SetCellState
+	196, // 48: baton.wire.v1.Command.pause_handoffs:type_name -> baton.wire.v1.PauseHandoffs
+	197, // 49: baton.wire.v1.Command.retire_cell:type_name -> baton.wire.v1.RetireCell
+	198, // 50: baton.wire.v1.Command.remove_cell:type_name -> baton.wire.v1.RemoveCell
+	199, // 51: baton.wire.v1.Command.copy_roster:type_name -> baton.wire.v1.CopyRoster
+	200, // 52: baton.wire.v1.Command.expect_slots:type_name -> baton.wire.v1.ExpectSlots
+	201, // 53: baton.wire.v1.Command.offer_slots:type_name -> baton.wire.v1.OfferSlots
+	202, // 54: baton.wire.v1.Command.import_sessions:type_name -> baton.wire.v1.ImportSessions
+	203, // 55: baton.wire.v1.Command.cede_slots:type_name -> baton.wire.v1.CedeSlots
+	204, // 56: baton.wire.v1.Command.own_slots:type_name -> baton.wire.v1.OwnSlots
+	205, // 57: baton.wire.v1.Command.forget_slots:type_name -> baton.wire.v1.ForgetSlots
+	206, // 58: baton.wire.v1.Command.dispatch_messages:type_name -> baton.wire.v1.DispatchMessages
+	207, // 59: baton.wire.v1.Command.deliver_messages:type_name -> baton.wire.v1.DeliverMessages
+	208, // 60: baton.wire.v1.Command.settle_messages:type_name -> baton.wire.v1.SettleMessages
+	209, // 61: baton.wire.v1.Command.fence_cell:type_name -> baton.wire.v1.FenceCell
+	211, // 62: baton.wire.v1.Command.reconcile_cell:type_name -> baton.wire.v1.ReconcileCell
+	212, // 63: baton.wire.v1.Command.purge_sessions:type_name -> baton.wire.v1.PurgeSessions
+	87,  // 64: baton.wire.v1.Command.sleep:type_name -> baton.wire.v1.Sleep
+	191, // 65: baton.wire.v1.Command.export_unowned:type_name -> baton.wire.v1.ExportUnowned
+	190, // 66: baton.wire.v1.Command.copy_items:type_name -> baton.wire.v1.CopyItems
+	88,  // 67: baton.wire.v1.Command.report_disk:type_name -> baton.wire.v1.ReportDisk
+	90,  // 68: baton.wire.v1.Command.report_apps:type_name -> baton.wire.v1.ReportApps
+	70,  // 69: baton.wire.v1.Command.close_unowned:type_name -> baton.wire.v1.CloseUnowned
+	89,  // 70: baton.wire.v1.Command.report_lag:type_name -> baton.wire.v1.ReportLag
+	71,  // 71: baton.wire.v1.Command.begin_restore:type_name -> baton.wire.v1.BeginRestore
+	72,  // 72: baton.wire.v1.Command.stage_restore:type_name -> baton.wire.v1.StageRestore
+	74,  // 73: baton.wire.v1.Command.end_restore:type_name -> baton.wire.v1.EndRestore
+	144, // 74: baton.wire.v1.Command.set_trust:type_name -> baton.wire.v1.SetTrust
+	213, // 75: baton.wire.v1.Command.begin_erasure:type_name -> baton.wire.v1.BeginErasure
+	214, // 76: baton.wire.v1.Command.sweep_erasure:type_name -> baton.wire.v1.SweepErasure
+	69,  // 77: baton.wire.v1.Command.renew_session:type_name -> baton.wire.v1.RenewSession
+	75,  // 78: baton.wire.v1.Command.record_refusal:type_name -> baton.wire.v1.RecordRefusal
+	217, // 79: baton.wire.v1.Result.code:type_name -> baton.wire.v1.Code
 	38,  // 80: baton.wire.v1.Result.reply:type_name -> baton.wire.v1.Reply
-	164, // 81: baton.wire.v1.Result.row:type_name -> baton.wire.v1.SessionRow
-	165, // 82: baton.wire.v1.Result.migration:type_name -> baton.wire.v1.Migration
+	165, // 81: baton.wire.v1.Result.row:type_name -> baton.wire.v1.SessionRow
+	166, // 82: baton.wire.v1.Result.migration:type_name -> baton.wire.v1.Migration
 	15,  // 83: baton.wire.v1.Result.batch:type_name -> baton.wire.v1.Result
 	16,  // 84: baton.wire.v1.Result.location:type_name -> baton.wire.v1.Location
-	166, // 85: baton.wire.v1.Result.job:type_name -> baton.wire.v1.Job
-	106, // 86: baton.wire.v1.Result.keys:type_name -> baton.wire.v1.KeyAnswer
-	185, // 87: baton.wire.v1.Result.receipts:type_name -> baton.wire.v1.Receipt
+	167, // 85: baton.wire.v1.Result.job:type_name -> baton.wire.v1.Job
+	107, // 86: baton.wire.v1.Result.keys:type_name -> baton.wire.v1.KeyAnswer
+	186, // 87: baton.wire.v1.Result.receipts:type_name -> baton.wire.v1.Receipt
 	18,  // 88: baton.wire.v1.Location.owner:type_name -> baton.wire.v1.Owner
 	19,  // 89: baton.wire.v1.Location.endpoint:type_name -> baton.wire.v1.Endpoint
-	216, // 90: baton.wire.v1.Location.gone:type_name -> baton.wire.v1.Code
+	217, // 90: baton.wire.v1.Location.gone:type_name -> baton.wire.v1.Code
 	17,  // 91: baton.wire.v1.Location.expulsions:type_name -> baton.wire.v1.Expulsions
-	192, // 92: baton.wire.v1.InitCluster.cell:type_name -> baton.wire.v1.NewCell
+	193, // 92: baton.wire.v1.InitCluster.cell:type_name -> baton.wire.v1.NewCell
 	19,  // 93: baton.wire.v1.RegisterWorker.endpoint:type_name -> baton.wire.v1.Endpoint
 	23,  // 94: baton.wire.v1.RegisterWorker.place:type_name -> baton.wire.v1.Place
 	0,   // 95: baton.wire.v1.SetWorkerState.state:type_name -> baton.wire.v1.WorkerState
 	18,  // 96: baton.wire.v1.OpenSession.owner:type_name -> baton.wire.v1.Owner
-	18,  // 97: baton.wire.v1.Attach.owner:type_name -> baton.wire.v1.Owner
-	217, // 98: baton.wire.v1.Attach.login:type_name -> baton.wire.v1.Login
-	18,  // 99: baton.wire.v1.Detach.owner:type_name -> baton.wire.v1.Owner
-	18,  // 100: baton.wire.v1.Claim.owner:type_name -> baton.wire.v1.Owner
-	34,  // 101: baton.wire.v1.CollectionChange.items:type_name -> baton.wire.v1.ItemChange
-	35,  // 102: baton.wire.v1.ItemChange.replaced:type_name -> baton.wire.v1.Replaced
-	55,  // 103: baton.wire.v1.Read.attempt:type_name -> baton.wire.v1.AttemptRef
-	31,  // 104: baton.wire.v1.Page.items:type_name -> baton.wire.v1.Change
-	32,  // 105: baton.wire.v1.Page.collections:type_name -> baton.wire.v1.Collection
-	216, // 106: baton.wire.v1.Reply.code:type_name -> baton.wire.v1.Code
-	18,  // 107: baton.wire.v1.Write.owner:type_name -> baton.wire.v1.Owner
-	42,  // 108: baton.wire.v1.Write.client:type_name -> baton.wire.v1.ClientOrigin
-	43,  // 109: baton.wire.v1.Write.node:type_name -> baton.wire.v1.NodeOrigin
-	44,  // 110: baton.wire.v1.Write.timer:type_name -> baton.wire.v1.TimerOrigin
-	45,  // 111: baton.wire.v1.Write.delivery:type_name -> baton.wire.v1.Delivery
-	46,  // 112: baton.wire.v1.Write.hook:type_name -> baton.wire.v1.HookOrigin
-	38,  // 113: baton.wire.v1.Write.reply:type_name -> baton.wire.v1.Reply
-	31,  // 114: baton.wire.v1.Write.changes:type_name -> baton.wire.v1.Change
-	53,  // 115: baton.wire.v1.Write.timers:type_name -> baton.wire.v1.TimerChange
-	47,  // 116: baton.wire.v1.Write.sends:type_name -> baton.wire.v1.Message
-	50,  // 117: baton.wire.v1.Write.members:type_name -> baton.wire.v1.MemberChange
-	33,  // 118: baton.wire.v1.Write.collections:type_name -> baton.wire.v1.CollectionChange
-	41,  // 119: baton.wire.v1.Write.listing:type_name -> baton.wire.v1.Listing
-	18,  // 120: baton.wire.v1.NodeOrigin.caller:type_name -> baton.wire.v1.Owner
-	39,  // 121: baton.wire.v1.NodeOrigin.record:type_name -> baton.wire.v1.KeyedCall
-	55,  // 122: baton.wire.v1.NodeOrigin.report:type_name -> baton.wire.v1.AttemptRef
-	51,  // 123: baton.wire.v1.TimerOrigin.id:type_name -> baton.wire.v1.TimerID
-	216, // 124: baton.wire.v1.Delivery.failure:type_name -> baton.wire.v1.Code
-	216, // 125: baton.wire.v1.Message.failure:type_name -> baton.wire.v1.Code
-	48,  // 126: baton.wire.v1.Message.open:type_name -> baton.wire.v1.MessageOpen
-	49,  // 127: baton.wire.v1.MemberChange.member:type_name -> baton.wire.v1.Member
-	1,   // 128: baton.wire.v1.TimerID.kind:type_name -> baton.wire.v1.TimerKind
-	51,  // 129: baton.wire.v1.Timer.id:type_name -> baton.wire.v1.TimerID
-	56,  // 130: baton.wire.v1.Timer.state:type_name -> baton.wire.v1.TimerState
-	54,  // 131: baton.wire.v1.Timer.attempt:type_name -> baton.wire.v1.Attempt
-	51,  // 132: baton.wire.v1.TimerChange.id:type_name -> baton.wire.v1.TimerID
-	56,  // 133: baton.wire.v1.TimerChange.state:type_name -> baton.wire.v1.TimerState
-	54,  // 134: baton.wire.v1.TimerChange.attempt:type_name -> baton.wire.v1.Attempt
-	18,  // 135: baton.wire.v1.Attempt.runner:type_name -> baton.wire.v1.Owner
-	51,  // 136: baton.wire.v1.AttemptRef.task:type_name -> baton.wire.v1.TimerID
-	38,  // 137: baton.wire.v1.TimerState.failure:type_name -> baton.wire.v1.Reply
-	59,  // 138: baton.wire.v1.TimerState.kept:type_name -> baton.wire.v1.FailedWork
-	57,  // 139: baton.wire.v1.TimerState.stream:type_name -> baton.wire.v1.StreamRecord
-	38,  // 140: baton.wire.v1.TimerState.result:type_name -> baton.wire.v1.Reply
-	58,  // 141: baton.wire.v1.TimerState.losses:type_name -> baton.wire.v1.TaskLosses
-	218, // 142: baton.wire.v1.StreamRecord.end:type_name -> baton.wire.v1.StreamEnd
-	38,  // 143: baton.wire.v1.FailedWork.error:type_name -> baton.wire.v1.Reply
-	51,  // 144: baton.wire.v1.ResolveFailure.timer:type_name -> baton.wire.v1.TimerID
-	12,  // 145: baton.wire.v1.ResolveFailure.step:type_name -> baton.wire.v1.ResolveFailure.Step
-	55,  // 146: baton.wire.v1.TaskReport.attempt:type_name -> baton.wire.v1.AttemptRef
-	38,  // 147: baton.wire.v1.TaskReport.result:type_name -> baton.wire.v1.Reply
-	58,  // 148: baton.wire.v1.TaskReport.losses:type_name -> baton.wire.v1.TaskLosses
-	63,  // 149: baton.wire.v1.TaskReport.stream_sends:type_name -> baton.wire.v1.StreamSend
-	62,  // 150: baton.wire.v1.TaskReport.steps:type_name -> baton.wire.v1.StepReport
-	31,  // 151: baton.wire.v1.StepReport.outcomes:type_name -> baton.wire.v1.Change
-	59,  // 152: baton.wire.v1.StepReport.hold:type_name -> baton.wire.v1.FailedWork
-	55,  // 153: baton.wire.v1.TaskCall.attempt:type_name -> baton.wire.v1.AttemptRef
-	61,  // 154: baton.wire.v1.TaskCall.step:type_name -> baton.wire.v1.TaskReport
-	18,  // 155: baton.wire.v1.Cancel.owner:type_name -> baton.wire.v1.Owner
-	18,  // 156: baton.wire.v1.Ack.owner:type_name -> baton.wire.v1.Owner
-	18,  // 157: baton.wire.v1.CloseSession.owner:type_name -> baton.wire.v1.Owner
-	73,  // 158: baton.wire.v1.StageRestore.page:type_name -> baton.wire.v1.RestorePage
-	31,  // 159: baton.wire.v1.RestorePage.keys:type_name -> baton.wire.v1.Change
-	53,  // 160: baton.wire.v1.RestorePage.timers:type_name -> baton.wire.v1.TimerChange
-	33,  // 161: baton.wire.v1.RestorePage.collection:type_name -> baton.wire.v1.CollectionChange
-	41,  // 162: baton.wire.v1.RestorePage.listing:type_name -> baton.wire.v1.Listing
-	169, // 163: baton.wire.v1.EndRestore.revocations:type_name -> baton.wire.v1.Revocation
-	39,  // 164: baton.wire.v1.BindClose.key:type_name -> baton.wire.v1.KeyedCall
-	18,  // 165: baton.wire.v1.Assign.owner:type_name -> baton.wire.v1.Owner
-	95,  // 166: baton.wire.v1.Inherit.sessions:type_name -> baton.wire.v1.PlannedMove
-	18,  // 167: baton.wire.v1.Inherit.new_owners:type_name -> baton.wire.v1.Owner
-	18,  // 168: baton.wire.v1.BeginMigration.source:type_name -> baton.wire.v1.Owner
-	18,  // 169: baton.wire.v1.BeginMigration.target:type_name -> baton.wire.v1.Owner
-	2,   // 170: baton.wire.v1.BeginMigration.reason:type_name -> baton.wire.v1.Reason
-	80,  // 171: baton.wire.v1.BeginMigration.metadata:type_name -> baton.wire.v1.Label
-	82,  // 172: baton.wire.v1.CommitPivot.batch:type_name -> baton.wire.v1.BatchedPivot
-	18,  // 173: baton.wire.v1.MoveIdle.source:type_name -> baton.wire.v1.Owner
-	95,  // 174: baton.wire.v1.MoveIdle.moves:type_name -> baton.wire.v1.PlannedMove
-	18,  // 175: baton.wire.v1.MoveIdle.targets:type_name -> baton.wire.v1.Owner
-	18,  // 176: baton.wire.v1.Sleep.owner:type_name -> baton.wire.v1.Owner
-	18,  // 177: baton.wire.v1.ReportDisk.owner:type_name -> baton.wire.v1.Owner
-	18,  // 178: baton.wire.v1.ReportLag.owner:type_name -> baton.wire.v1.Owner
-	18,  // 179: baton.wire.v1.ReportApps.owner:type_name -> baton.wire.v1.Owner
-	18,  // 180: baton.wire.v1.ReadMarker.owner:type_name -> baton.wire.v1.Owner
-	3,   // 181: baton.wire.v1.SyncTime.decision:type_name -> baton.wire.v1.JumpDecision
-	4,   // 182: baton.wire.v1.StartJob.kind:type_name -> baton.wire.v1.JobKind
-	95,  // 183: baton.wire.v1.StartJob.plan:type_name -> baton.wire.v1.PlannedMove
-	18,  // 184: baton.wire.v1.StartJob.targets:type_name -> baton.wire.v1.Owner
-	94,  // 185: baton.wire.v1.StartJob.pace:type_name -> baton.wire.v1.Pace
-	6,   // 186: baton.wire.v1.StartJob.placement:type_name -> baton.wire.v1.Placement
-	5,   // 187: baton.wire.v1.UpdateJob.state:type_name -> baton.wire.v1.JobState
-	94,  // 188: baton.wire.v1.UpdateJob.pace:type_name -> baton.wire.v1.Pace
-	5,   // 189: baton.wire.v1.EndJob.state:type_name -> baton.wire.v1.JobState
-	216, // 190: baton.wire.v1.EndJob.code:type_name -> baton.wire.v1.Code
-	122, // 191: baton.wire.v1.MakeJoinToken.maker:type_name -> baton.wire.v1.Maker
-	104, // 192: baton.wire.v1.KeyWrite.ops:type_name -> baton.wire.v1.KeyOp
-	8,   // 193: baton.wire.v1.KeyOp.kind:type_name -> baton.wire.v1.KeyOpKind
-	216, // 194: baton.wire.v1.KeyReply.code:type_name -> baton.wire.v1.Code
-	105, // 195: baton.wire.v1.KeyReply.items:type_name -> baton.wire.v1.KeyReply
-	105, // 196: baton.wire.v1.KeyAnswer.replies:type_name -> baton.wire.v1.KeyReply
-	109, // 197: baton.wire.v1.KeyHistory.removals:type_name -> baton.wire.v1.KeyRemoval
-	111, // 198: baton.wire.v1.KeyWriter.answers:type_name -> baton.wire.v1.KeyAnswered
-	106, // 199: baton.wire.v1.KeyAnswered.answer:type_name -> baton.wire.v1.KeyAnswer
-	116, // 200: baton.wire.v1.SetLimits.identity_quota:type_name -> baton.wire.v1.Quota
-	116, // 201: baton.wire.v1.SetLimits.address_quota:type_name -> baton.wire.v1.Quota
-	117, // 202: baton.wire.v1.SetLimits.key_quota:type_name -> baton.wire.v1.KeyQuota
-	115, // 203: baton.wire.v1.SetLimits.tuning:type_name -> baton.wire.v1.Tuning
-	113, // 204: baton.wire.v1.SetLimits.access:type_name -> baton.wire.v1.AccessRules
-	122, // 205: baton.wire.v1.SetLimits.maker:type_name -> baton.wire.v1.Maker
-	114, // 206: baton.wire.v1.AccessRules.rules:type_name -> baton.wire.v1.AccessRule
-	9,   // 207: baton.wire.v1.APIToken.role:type_name -> baton.wire.v1.TokenRole
-	219, // 208: baton.wire.v1.APIToken.permission:type_name -> baton.wire.v1.Permission
-	116, // 209: baton.wire.v1.APIToken.quota:type_name -> baton.wire.v1.Quota
-	120, // 210: baton.wire.v1.CreateAPIToken.token:type_name -> baton.wire.v1.APIToken
-	122, // 211: baton.wire.v1.CreateAPIToken.maker:type_name -> baton.wire.v1.Maker
-	124, // 212: baton.wire.v1.Trust.credentials:type_name -> baton.wire.v1.Credential
-	125, // 213: baton.wire.v1.Trust.succession:type_name -> baton.wire.v1.Succession
-	126, // 214: baton.wire.v1.Succession.sealed:type_name -> baton.wire.v1.SealedKeys
-	128, // 215: baton.wire.v1.BackupPolicy.makers:type_name -> baton.wire.v1.BackupMakers
-	129, // 216: baton.wire.v1.BackupPolicy.pause:type_name -> baton.wire.v1.BackupPause
-	127, // 217: baton.wire.v1.SetBackupPolicy.policy:type_name -> baton.wire.v1.BackupPolicy
-	122, // 218: baton.wire.v1.SetBackupPolicy.maker:type_name -> baton.wire.v1.Maker
-	132, // 219: baton.wire.v1.ArchiveProgress.manifest:type_name -> baton.wire.v1.ArchiveManifest
-	138, // 220: baton.wire.v1.ArchiveManifest.bases:type_name -> baton.wire.v1.ArchivedFile
-	138, // 221: baton.wire.v1.ArchiveManifest.runs:type_name -> baton.wire.v1.ArchivedFile
-	133, // 222: baton.wire.v1.ArchiveManifest.losses:type_name -> baton.wire.v1.ArchiveSpan
-	134, // 223: baton.wire.v1.ArchiveManifest.clock:type_name -> baton.wire.v1.ArchiveClock
-	135, // 224: baton.wire.v1.ArchiveClock.doubts:type_name -> baton.wire.v1.TimeDoubt
-	135, // 225: baton.wire.v1.ArchiveClock.open:type_name -> baton.wire.v1.TimeDoubt
-	133, // 226: baton.wire.v1.ArchiveInspection.losses:type_name -> baton.wire.v1.ArchiveSpan
-	138, // 227: baton.wire.v1.NoteArchive.segment:type_name -> baton.wire.v1.ArchivedFile
-	138, // 228: baton.wire.v1.NoteArchive.base:type_name -> baton.wire.v1.ArchivedFile
-	132, // 229: baton.wire.v1.NoteArchive.manifest:type_name -> baton.wire.v1.ArchiveManifest
-	136, // 230: baton.wire.v1.NoteArchive.inspection:type_name -> baton.wire.v1.ArchiveInspection
-	140, // 231: baton.wire.v1.SegmentRecord.begin:type_name -> baton.wire.v1.SegmentBegin
-	141, // 232: baton.wire.v1.SegmentRecord.entry:type_name -> baton.wire.v1.SegmentEntry
-	142, // 233: baton.wire.v1.SegmentRecord.end:type_name -> baton.wire.v1.SegmentEnd
-	123, // 234: baton.wire.v1.SetTrust.trust:type_name -> baton.wire.v1.Trust
-	144, // 235: baton.wire.v1.SetTrust.lock_out:type_name -> baton.wire.v1.LockOut
-	99,  // 236: baton.wire.v1.LockOut.keys:type_name -> baton.wire.v1.RotateKeys
-	113, // 237: baton.wire.v1.LockOut.access:type_name -> baton.wire.v1.AccessRules
-	18,  // 238: baton.wire.v1.NoteRun.owner:type_name -> baton.wire.v1.Owner
-	215, // 239: baton.wire.v1.Suspects.runs:type_name -> baton.wire.v1.Suspects.Run
-	18,  // 240: baton.wire.v1.ClusterRow.low_disks:type_name -> baton.wire.v1.Owner
-	157, // 241: baton.wire.v1.ClusterRow.keys:type_name -> baton.wire.v1.KeyGeneration
-	154, // 242: baton.wire.v1.ClusterRow.acts:type_name -> baton.wire.v1.OperatorAct
-	116, // 243: baton.wire.v1.ClusterRow.identity_quota:type_name -> baton.wire.v1.Quota
-	116, // 244: baton.wire.v1.ClusterRow.address_quota:type_name -> baton.wire.v1.Quota
-	152, // 245: baton.wire.v1.ClusterRow.wall_clock:type_name -> baton.wire.v1.WallClock
-	115, // 246: baton.wire.v1.ClusterRow.tuning:type_name -> baton.wire.v1.Tuning
-	113, // 247: baton.wire.v1.ClusterRow.access:type_name -> baton.wire.v1.AccessRules
-	153, // 248: baton.wire.v1.WallClock.jumps:type_name -> baton.wire.v1.TimeJump
-	156, // 249: baton.wire.v1.JoinToken.uses:type_name -> baton.wire.v1.JoinTokenUse
-	19,  // 250: baton.wire.v1.WorkerRow.endpoint:type_name -> baton.wire.v1.Endpoint
-	0,   // 251: baton.wire.v1.WorkerRow.state:type_name -> baton.wire.v1.WorkerState
-	23,  // 252: baton.wire.v1.WorkerRow.place:type_name -> baton.wire.v1.Place
-	38,  // 253: baton.wire.v1.CachedReply.reply:type_name -> baton.wire.v1.Reply
-	160, // 254: baton.wire.v1.ClientWindow.replies:type_name -> baton.wire.v1.CachedReply
-	18,  // 255: baton.wire.v1.OwnerChange.owner:type_name -> baton.wire.v1.Owner
-	18,  // 256: baton.wire.v1.SessionRow.owner:type_name -> baton.wire.v1.Owner
-	159, // 257: baton.wire.v1.SessionRow.attachments:type_name -> baton.wire.v1.Attachment
-	31,  // 258: baton.wire.v1.SessionRow.state:type_name -> baton.wire.v1.Change
-	161, // 259: baton.wire.v1.SessionRow.clients:type_name -> baton.wire.v1.ClientWindow
-	162, // 260: baton.wire.v1.SessionRow.outbox:type_name -> baton.wire.v1.Push
-	163, // 261: baton.wire.v1.SessionRow.history:type_name -> baton.wire.v1.OwnerChange
-	52,  // 262: baton.wire.v1.SessionRow.timers:type_name -> baton.wire.v1.Timer
-	49,  // 263: baton.wire.v1.SessionRow.members:type_name -> baton.wire.v1.Member
-	17,  // 264: baton.wire.v1.SessionRow.expulsions:type_name -> baton.wire.v1.Expulsions
-	41,  // 265: baton.wire.v1.SessionRow.listing:type_name -> baton.wire.v1.Listing
-	32,  // 266: baton.wire.v1.SessionRow.collections:type_name -> baton.wire.v1.Collection
-	18,  // 267: baton.wire.v1.Migration.source:type_name -> baton.wire.v1.Owner
-	18,  // 268: baton.wire.v1.Migration.target:type_name -> baton.wire.v1.Owner
-	10,  // 269: baton.wire.v1.Migration.phase:type_name -> baton.wire.v1.Phase
-	2,   // 270: baton.wire.v1.Migration.reason:type_name -> baton.wire.v1.Reason
-	80,  // 271: baton.wire.v1.Migration.metadata:type_name -> baton.wire.v1.Label
-	4,   // 272: baton.wire.v1.Job.kind:type_name -> baton.wire.v1.JobKind
-	5,   // 273: baton.wire.v1.Job.state:type_name -> baton.wire.v1.JobState
-	94,  // 274: baton.wire.v1.Job.pace:type_name -> baton.wire.v1.Pace
-	6,   // 275: baton.wire.v1.Job.placement:type_name -> baton.wire.v1.Placement
-	216, // 276: baton.wire.v1.Job.code:type_name -> baton.wire.v1.Code
-	167, // 277: baton.wire.v1.Job.pauses:type_name -> baton.wire.v1.PauseBucket
-	95,  // 278: baton.wire.v1.Job.plan:type_name -> baton.wire.v1.PlannedMove
-	18,  // 279: baton.wire.v1.Job.targets:type_name -> baton.wire.v1.Owner
-	216, // 280: baton.wire.v1.Closed.why:type_name -> baton.wire.v1.Code
-	172, // 281: baton.wire.v1.SnapshotRecord.begin:type_name -> baton.wire.v1.SnapshotBegin
-	170, // 282: baton.wire.v1.SnapshotRecord.row:type_name -> baton.wire.v1.Row
-	117, // 283: baton.wire.v1.SnapshotRecord.key_quota:type_name -> baton.wire.v1.KeyQuota
-	110, // 284: baton.wire.v1.SnapshotRecord.key_writer:type_name -> baton.wire.v1.KeyWriter
-	108, // 285: baton.wire.v1.SnapshotRecord.key_history:type_name -> baton.wire.v1.KeyHistory
-	107, // 286: baton.wire.v1.SnapshotRecord.key:type_name -> baton.wire.v1.KeyRow
-	173, // 287: baton.wire.v1.SnapshotRecord.end:type_name -> baton.wire.v1.SnapshotEnd
-	11,  // 288: baton.wire.v1.CellMember.state:type_name -> baton.wire.v1.CellState
-	176, // 289: baton.wire.v1.CellList.members:type_name -> baton.wire.v1.CellMember
-	174, // 290: baton.wire.v1.CellRecord.slots:type_name -> baton.wire.v1.SlotRange
-	175, // 291: baton.wire.v1.CellRecord.outgoing:type_name -> baton.wire.v1.Handoff
-	175, // 292: baton.wire.v1.CellRecord.incoming:type_name -> baton.wire.v1.Handoff
-	177, // 293: baton.wire.v1.CellRecord.cells:type_name -> baton.wire.v1.CellList
-	174, // 294: baton.wire.v1.CellRecord.given:type_name -> baton.wire.v1.SlotRange
-	183, // 295: baton.wire.v1.CellRecord.received:type_name -> baton.wire.v1.CellLink
-	158, // 296: baton.wire.v1.CellRecord.workers:type_name -> baton.wire.v1.WorkerRow
-	179, // 297: baton.wire.v1.CellRecord.settings:type_name -> baton.wire.v1.Settings
-	157, // 298: baton.wire.v1.Settings.keys:type_name -> baton.wire.v1.KeyGeneration
-	120, // 299: baton.wire.v1.Settings.api_tokens:type_name -> baton.wire.v1.APIToken
-	123, // 300: baton.wire.v1.Settings.trust:type_name -> baton.wire.v1.Trust
-	116, // 301: baton.wire.v1.Settings.identity_quota:type_name -> baton.wire.v1.Quota
-	116, // 302: baton.wire.v1.Settings.address_quota:type_name -> baton.wire.v1.Quota
-	117, // 303: baton.wire.v1.Settings.key_quotas:type_name -> baton.wire.v1.KeyQuota
-	115, // 304: baton.wire.v1.Settings.tuning:type_name -> baton.wire.v1.Tuning
-	113, // 305: baton.wire.v1.Settings.access:type_name -> baton.wire.v1.AccessRules
-	127, // 306: baton.wire.v1.Settings.backup_policy:type_name -> baton.wire.v1.BackupPolicy
-	169, // 307: baton.wire.v1.RevocationRange.revocations:type_name -> baton.wire.v1.Revocation
-	178, // 308: baton.wire.v1.CellRow.record:type_name -> baton.wire.v1.CellRecord
-	203, // 309: baton.wire.v1.CellRow.ceded:type_name -> baton.wire.v1.OwnSlots
-	182, // 310: baton.wire.v1.CellRow.recovery:type_name -> baton.wire.v1.CellRecovery
-	184, // 311: baton.wire.v1.CellLink.batch:type_name -> baton.wire.v1.MessageRef
-	185, // 312: baton.wire.v1.CellLink.receipts:type_name -> baton.wire.v1.Receipt
-	216, // 313: baton.wire.v1.Receipt.code:type_name -> baton.wire.v1.Code
-	47,  // 314: baton.wire.v1.Parcel.inbox:type_name -> baton.wire.v1.Message
-	47,  // 315: baton.wire.v1.Parcel.outgoing:type_name -> baton.wire.v1.Message
-	169, // 316: baton.wire.v1.Parcel.revocations:type_name -> baton.wire.v1.Revocation
-	18,  // 317: baton.wire.v1.Parcel.target:type_name -> baton.wire.v1.Owner
-	170, // 318: baton.wire.v1.ParcelPage.rows:type_name -> baton.wire.v1.Row
-	170, // 319: baton.wire.v1.ItemPiece.rows:type_name -> baton.wire.v1.Row
-	175, // 320: baton.wire.v1.CopyItems.handoff:type_name -> baton.wire.v1.Handoff
-	175, // 321: baton.wire.v1.ExportUnowned.handoff:type_name -> baton.wire.v1.Handoff
-	11,  // 322: baton.wire.v1.SetCellState.state:type_name -> baton.wire.v1.CellState
-	178, // 323: baton.wire.v1.CopyRoster.records:type_name -> baton.wire.v1.CellRecord
-	180, // 324: baton.wire.v1.CopyRoster.revocations:type_name -> baton.wire.v1.RevocationRange
-	175, // 325: baton.wire.v1.ExpectSlots.handoff:type_name -> baton.wire.v1.Handoff
-	175, // 326: baton.wire.v1.OfferSlots.handoff:type_name -> baton.wire.v1.Handoff
-	175, // 327: baton.wire.v1.ImportSessions.handoff:type_name -> baton.wire.v1.Handoff
-	191, // 328: baton.wire.v1.ImportSessions.roster:type_name -> baton.wire.v1.CellVersion
-	186, // 329: baton.wire.v1.ImportSessions.parcels:type_name -> baton.wire.v1.Parcel
-	187, // 330: baton.wire.v1.ImportSessions.pages:type_name -> baton.wire.v1.ParcelPage
-	170, // 331: baton.wire.v1.ImportSessions.rows:type_name -> baton.wire.v1.Row
-	169, // 332: baton.wire.v1.ImportSessions.revocations:type_name -> baton.wire.v1.Revocation
-	188, // 333: baton.wire.v1.ImportSessions.pieces:type_name -> baton.wire.v1.ItemPiece
-	175, // 334: baton.wire.v1.CedeSlots.handoff:type_name -> baton.wire.v1.Handoff
-	175, // 335: baton.wire.v1.OwnSlots.handoff:type_name -> baton.wire.v1.Handoff
-	175, // 336: baton.wire.v1.ForgetSlots.handoff:type_name -> baton.wire.v1.Handoff
-	47,  // 337: baton.wire.v1.DeliverMessages.messages:type_name -> baton.wire.v1.Message
-	185, // 338: baton.wire.v1.SettleMessages.receipts:type_name -> baton.wire.v1.Receipt
-	178, // 339: baton.wire.v1.CellReport.record:type_name -> baton.wire.v1.CellRecord
-	183, // 340: baton.wire.v1.CellReport.link:type_name -> baton.wire.v1.CellLink
-	209, // 341: baton.wire.v1.ReconcileCell.reports:type_name -> baton.wire.v1.CellReport
-	178, // 342: baton.wire.v1.ReconcileCell.former:type_name -> baton.wire.v1.CellRecord
-	343, // [343:343] is the sub-list for method output_type
-	343, // [343:343] is the sub-list for method input_type
-	343, // [343:343] is the sub-list for extension type_name
-	343, // [343:343] is the sub-list for extension extendee
-	0,   // [0:343] is the sub-list for field type_name
+	76,  // 97: baton.wire.v1.OpenSession.keys:type_name -> baton.wire.v1.OpenKeys
+	18,  // 98: baton.wire.v1.Attach.owner:type_name -> baton.wire.v1.Owner
+	218, // 99: baton.wire.v1.Attach.login:type_name -> baton.wire.v1.Login
+	18,  // 100: baton.wire.v1.Detach.owner:type_name -> baton.wire.v1.Owner
+	18,  // 101: baton.wire.v1.Claim.owner:type_name -> baton.wire.v1.Owner
+	34,  // 102: baton.wire.v1.CollectionChange.items:type_name -> baton.wire.v1.ItemChange
+	35,  // 103: baton.wire.v1.ItemChange.replaced:type_name -> baton.wire.v1.Replaced
+	55,  // 104: baton.wire.v1.Read.attempt:type_name -> baton.wire.v1.AttemptRef
+	31,  // 105: baton.wire.v1.Page.items:type_name -> baton.wire.v1.Change
+	32,  // 106: baton.wire.v1.Page.collections:type_name -> baton.wire.v1.Collection
+	217, // 107: baton.wire.v1.Reply.code:type_name -> baton.wire.v1.Code
+	18,  // 108: baton.wire.v1.Write.owner:type_name -> baton.wire.v1.Owner
+	42,  // 109: baton.wire.v1.Write.client:type_name -> baton.wire.v1.ClientOrigin
+	43,  // 110: baton.wire.v1.Write.node:type_name -> baton.wire.v1.NodeOrigin
+	44,  // 111: baton.wire.v1.Write.timer:type_name -> baton.wire.v1.TimerOrigin
+	45,  // 112: baton.wire.v1.Write.delivery:type_name -> baton.wire.v1.Delivery
+	46,  // 113: baton.wire.v1.Write.hook:type_name -> baton.wire.v1.HookOrigin
+	38,  // 114: baton.wire.v1.Write.reply:type_name -> baton.wire.v1.Reply
+	31,  // 115: baton.wire.v1.Write.changes:type_name -> baton.wire.v1.Change
+	53,  // 116: baton.wire.v1.Write.timers:type_name -> baton.wire.v1.TimerChange
+	47,  // 117: baton.wire.v1.Write.sends:type_name -> baton.wire.v1.Message
+	50,  // 118: baton.wire.v1.Write.members:type_name -> baton.wire.v1.MemberChange
+	33,  // 119: baton.wire.v1.Write.collections:type_name -> baton.wire.v1.CollectionChange
+	41,  // 120: baton.wire.v1.Write.listing:type_name -> baton.wire.v1.Listing
+	18,  // 121: baton.wire.v1.NodeOrigin.caller:type_name -> baton.wire.v1.Owner
+	39,  // 122: baton.wire.v1.NodeOrigin.record:type_name -> baton.wire.v1.KeyedCall
+	55,  // 123: baton.wire.v1.NodeOrigin.report:type_name -> baton.wire.v1.AttemptRef
+	51,  // 124: baton.wire.v1.TimerOrigin.id:type_name -> baton.wire.v1.TimerID
+	217, // 125: baton.wire.v1.Delivery.failure:type_name -> baton.wire.v1.Code
+	217, // 126: baton.wire.v1.Message.failure:type_name -> baton.wire.v1.Code
+	48,  // 127: baton.wire.v1.Message.open:type_name -> baton.wire.v1.MessageOpen
+	49,  // 128: baton.wire.v1.MemberChange.member:type_name -> baton.wire.v1.Member
+	1,   // 129: baton.wire.v1.TimerID.kind:type_name -> baton.wire.v1.TimerKind
+	51,  // 130: baton.wire.v1.Timer.id:type_name -> baton.wire.v1.TimerID
+	56,  // 131: baton.wire.v1.Timer.state:type_name -> baton.wire.v1.TimerState
+	54,  // 132: baton.wire.v1.Timer.attempt:type_name -> baton.wire.v1.Attempt
+	51,  // 133: baton.wire.v1.TimerChange.id:type_name -> baton.wire.v1.TimerID
+	56,  // 134: baton.wire.v1.TimerChange.state:type_name -> baton.wire.v1.TimerState
+	54,  // 135: baton.wire.v1.TimerChange.attempt:type_name -> baton.wire.v1.Attempt
+	18,  // 136: baton.wire.v1.Attempt.runner:type_name -> baton.wire.v1.Owner
+	51,  // 137: baton.wire.v1.AttemptRef.task:type_name -> baton.wire.v1.TimerID
+	38,  // 138: baton.wire.v1.TimerState.failure:type_name -> baton.wire.v1.Reply
+	59,  // 139: baton.wire.v1.TimerState.kept:type_name -> baton.wire.v1.FailedWork
+	57,  // 140: baton.wire.v1.TimerState.stream:type_name -> baton.wire.v1.StreamRecord
+	38,  // 141: baton.wire.v1.TimerState.result:type_name -> baton.wire.v1.Reply
+	58,  // 142: baton.wire.v1.TimerState.losses:type_name -> baton.wire.v1.TaskLosses
+	219, // 143: baton.wire.v1.StreamRecord.end:type_name -> baton.wire.v1.StreamEnd
+	38,  // 144: baton.wire.v1.FailedWork.error:type_name -> baton.wire.v1.Reply
+	51,  // 145: baton.wire.v1.ResolveFailure.timer:type_name -> baton.wire.v1.TimerID
+	12,  // 146: baton.wire.v1.ResolveFailure.step:type_name -> baton.wire.v1.ResolveFailure.Step
+	55,  // 147: baton.wire.v1.TaskReport.attempt:type_name -> baton.wire.v1.AttemptRef
+	38,  // 148: baton.wire.v1.TaskReport.result:type_name -> baton.wire.v1.Reply
+	58,  // 149: baton.wire.v1.TaskReport.losses:type_name -> baton.wire.v1.TaskLosses
+	63,  // 150: baton.wire.v1.TaskReport.stream_sends:type_name -> baton.wire.v1.StreamSend
+	62,  // 151: baton.wire.v1.TaskReport.steps:type_name -> baton.wire.v1.StepReport
+	31,  // 152: baton.wire.v1.StepReport.outcomes:type_name -> baton.wire.v1.Change
+	59,  // 153: baton.wire.v1.StepReport.hold:type_name -> baton.wire.v1.FailedWork
+	55,  // 154: baton.wire.v1.TaskCall.attempt:type_name -> baton.wire.v1.AttemptRef
+	61,  // 155: baton.wire.v1.TaskCall.step:type_name -> baton.wire.v1.TaskReport
+	18,  // 156: baton.wire.v1.Cancel.owner:type_name -> baton.wire.v1.Owner
+	18,  // 157: baton.wire.v1.Ack.owner:type_name -> baton.wire.v1.Owner
+	18,  // 158: baton.wire.v1.CloseSession.owner:type_name -> baton.wire.v1.Owner
+	39,  // 159: baton.wire.v1.CloseSession.key:type_name -> baton.wire.v1.KeyedCall
+	39,  // 160: baton.wire.v1.CloseUnowned.key:type_name -> baton.wire.v1.KeyedCall
+	73,  // 161: baton.wire.v1.StageRestore.page:type_name -> baton.wire.v1.RestorePage
+	31,  // 162: baton.wire.v1.RestorePage.keys:type_name -> baton.wire.v1.Change
+	53,  // 163: baton.wire.v1.RestorePage.timers:type_name -> baton.wire.v1.TimerChange
+	33,  // 164: baton.wire.v1.RestorePage.collection:type_name -> baton.wire.v1.CollectionChange
+	41,  // 165: baton.wire.v1.RestorePage.listing:type_name -> baton.wire.v1.Listing
+	170, // 166: baton.wire.v1.EndRestore.revocations:type_name -> baton.wire.v1.Revocation
+	39,  // 167: baton.wire.v1.RecordRefusal.key:type_name -> baton.wire.v1.KeyedCall
+	217, // 168: baton.wire.v1.RecordRefusal.code:type_name -> baton.wire.v1.Code
+	39,  // 169: baton.wire.v1.OpenKeys.own:type_name -> baton.wire.v1.KeyedCall
+	39,  // 170: baton.wire.v1.OpenKeys.call:type_name -> baton.wire.v1.KeyedCall
+	18,  // 171: baton.wire.v1.Assign.owner:type_name -> baton.wire.v1.Owner
+	96,  // 172: baton.wire.v1.Inherit.sessions:type_name -> baton.wire.v1.PlannedMove
+	18,  // 173: baton.wire.v1.Inherit.new_owners:type_name -> baton.wire.v1.Owner
+	18,  // 174: baton.wire.v1.BeginMigration.source:type_name -> baton.wire.v1.Owner
+	18,  // 175: baton.wire.v1.BeginMigration.target:type_name -> baton.wire.v1.Owner
+	2,   // 176: baton.wire.v1.BeginMigration.reason:type_name -> baton.wire.v1.Reason
+	81,  // 177: baton.wire.v1.BeginMigration.metadata:type_name -> baton.wire.v1.Label
+	83,  // 178: baton.wire.v1.CommitPivot.batch:type_name -> baton.wire.v1.BatchedPivot
+	18,  // 179: baton.wire.v1.MoveIdle.source:type_name -> baton.wire.v1.Owner
+	96,  // 180: baton.wire.v1.MoveIdle.moves:type_name -> baton.wire.v1.PlannedMove
+	18,  // 181: baton.wire.v1.MoveIdle.targets:type_name -> baton.wire.v1.Owner
+	18,  // 182: baton.wire.v1.Sleep.owner:type_name -> baton.wire.v1.Owner
+	18,  // 183: baton.wire.v1.ReportDisk.owner:type_name -> baton.wire.v1.Owner
+	18,  // 184: baton.wire.v1.ReportLag.owner:type_name -> baton.wire.v1.Owner
+	18,  // 185: baton.wire.v1.ReportApps.owner:type_name -> baton.wire.v1.Owner
+	18,  // 186: baton.wire.v1.ReadMarker.owner:type_name -> baton.wire.v1.Owner
+	3,   // 187: baton.wire.v1.SyncTime.decision:type_name -> baton.wire.v1.JumpDecision
+	4,   // 188: baton.wire.v1.StartJob.kind:type_name -> baton.wire.v1.JobKind
+	96,  // 189: baton.wire.v1.StartJob.plan:type_name -> baton.wire.v1.PlannedMove
+	18,  // 190: baton.wire.v1.StartJob.targets:type_name -> baton.wire.v1.Owner
+	95,  // 191: baton.wire.v1.StartJob.pace:type_name -> baton.wire.v1.Pace
+	6,   // 192: baton.wire.v1.StartJob.placement:type_name -> baton.wire.v1.Placement
+	5,   // 193: baton.wire.v1.UpdateJob.state:type_name -> baton.wire.v1.JobState
+	95,  // 194: baton.wire.v1.UpdateJob.pace:type_name -> baton.wire.v1.Pace
+	5,   // 195: baton.wire.v1.EndJob.state:type_name -> baton.wire.v1.JobState
+	217, // 196: baton.wire.v1.EndJob.code:type_name -> baton.wire.v1.Code
+	123, // 197: baton.wire.v1.MakeJoinToken.maker:type_name -> baton.wire.v1.Maker
+	105, // 198: baton.wire.v1.KeyWrite.ops:type_name -> baton.wire.v1.KeyOp
+	8,   // 199: baton.wire.v1.KeyOp.kind:type_name -> baton.wire.v1.KeyOpKind
+	217, // 200: baton.wire.v1.KeyReply.code:type_name -> baton.wire.v1.Code
+	106, // 201: baton.wire.v1.KeyReply.items:type_name -> baton.wire.v1.KeyReply
+	106, // 202: baton.wire.v1.KeyAnswer.replies:type_name -> baton.wire.v1.KeyReply
+	110, // 203: baton.wire.v1.KeyHistory.removals:type_name -> baton.wire.v1.KeyRemoval
+	112, // 204: baton.wire.v1.KeyWriter.answers:type_name -> baton.wire.v1.KeyAnswered
+	107, // 205: baton.wire.v1.KeyAnswered.answer:type_name -> baton.wire.v1.KeyAnswer
+	117, // 206: baton.wire.v1.SetLimits.identity_quota:type_name -> baton.wire.v1.Quota
+	117, // 207: baton.wire.v1.SetLimits.address_quota:type_name -> baton.wire.v1.Quota
+	118, // 208: baton.wire.v1.SetLimits.key_quota:type_name -> baton.wire.v1.KeyQuota
+	116, // 209: baton.wire.v1.SetLimits.tuning:type_name -> baton.wire.v1.Tuning
+	114, // 210: baton.wire.v1.SetLimits.access:type_name -> baton.wire.v1.AccessRules
+	123, // 211: baton.wire.v1.SetLimits.maker:type_name -> baton.wire.v1.Maker
+	115, // 212: baton.wire.v1.AccessRules.rules:type_name -> baton.wire.v1.AccessRule
+	9,   // 213: baton.wire.v1.APIToken.role:type_name -> baton.wire.v1.TokenRole
+	220, // 214: baton.wire.v1.APIToken.permission:type_name -> baton.wire.v1.Permission
+	117, // 215: baton.wire.v1.APIToken.quota:type_name -> baton.wire.v1.Quota
+	121, // 216: baton.wire.v1.CreateAPIToken.token:type_name -> baton.wire.v1.APIToken
+	123, // 217: baton.wire.v1.CreateAPIToken.maker:type_name -> baton.wire.v1.Maker
+	125, // 218: baton.wire.v1.Trust.credentials:type_name -> baton.wire.v1.Credential
+	126, // 219: baton.wire.v1.Trust.succession:type_name -> baton.wire.v1.Succession
+	127, // 220: baton.wire.v1.Succession.sealed:type_name -> baton.wire.v1.SealedKeys
+	129, // 221: baton.wire.v1.BackupPolicy.makers:type_name -> baton.wire.v1.BackupMakers
+	130, // 222: baton.wire.v1.BackupPolicy.pause:type_name -> baton.wire.v1.BackupPause
+	128, // 223: baton.wire.v1.SetBackupPolicy.policy:type_name -> baton.wire.v1.BackupPolicy
+	123, // 224: baton.wire.v1.SetBackupPolicy.maker:type_name -> baton.wire.v1.Maker
+	133, // 225: baton.wire.v1.ArchiveProgress.manifest:type_name -> baton.wire.v1.ArchiveManifest
+	139, // 226: baton.wire.v1.ArchiveManifest.bases:type_name -> baton.wire.v1.ArchivedFile
+	139, // 227: baton.wire.v1.ArchiveManifest.runs:type_name -> baton.wire.v1.ArchivedFile
+	134, // 228: baton.wire.v1.ArchiveManifest.losses:type_name -> baton.wire.v1.ArchiveSpan
+	135, // 229: baton.wire.v1.ArchiveManifest.clock:type_name -> baton.wire.v1.ArchiveClock
+	136, // 230: baton.wire.v1.ArchiveClock.doubts:type_name -> baton.wire.v1.TimeDoubt
+	136, // 231: baton.wire.v1.ArchiveClock.open:type_name -> baton.wire.v1.TimeDoubt
+	134, // 232: baton.wire.v1.ArchiveInspection.losses:type_name -> baton.wire.v1.ArchiveSpan
+	139, // 233: baton.wire.v1.NoteArchive.segment:type_name -> baton.wire.v1.ArchivedFile
+	139, // 234: baton.wire.v1.NoteArchive.base:type_name -> baton.wire.v1.ArchivedFile
+	133, // 235: baton.wire.v1.NoteArchive.manifest:type_name -> baton.wire.v1.ArchiveManifest
+	137, // 236: baton.wire.v1.NoteArchive.inspection:type_name -> baton.wire.v1.ArchiveInspection
+	141, // 237: baton.wire.v1.SegmentRecord.begin:type_name -> baton.wire.v1.SegmentBegin
+	142, // 238: baton.wire.v1.SegmentRecord.entry:type_name -> baton.wire.v1.SegmentEntry
+	143, // 239: baton.wire.v1.SegmentRecord.end:type_name -> baton.wire.v1.SegmentEnd
+	124, // 240: baton.wire.v1.SetTrust.trust:type_name -> baton.wire.v1.Trust
+	145, // 241: baton.wire.v1.SetTrust.lock_out:type_name -> baton.wire.v1.LockOut
+	100, // 242: baton.wire.v1.LockOut.keys:type_name -> baton.wire.v1.RotateKeys
+	114, // 243: baton.wire.v1.LockOut.access:type_name -> baton.wire.v1.AccessRules
+	18,  // 244: baton.wire.v1.NoteRun.owner:type_name -> baton.wire.v1.Owner
+	216, // 245: baton.wire.v1.Suspects.runs:type_name -> baton.wire.v1.Suspects.Run
+	18,  // 246: baton.wire.v1.ClusterRow.low_disks:type_name -> baton.wire.v1.Owner
+	158, // 247: baton.wire.v1.ClusterRow.keys:type_name -> baton.wire.v1.KeyGeneration
+	155, // 248: baton.wire.v1.ClusterRow.acts:type_name -> baton.wire.v1.OperatorAct
+	117, // 249: baton.wire.v1.ClusterRow.identity_quota:type_name -> baton.wire.v1.Quota
+	117, // 250: baton.wire.v1.ClusterRow.address_quota:type_name -> baton.wire.v1.Quota
+	153, // 251: baton.wire.v1.ClusterRow.wall_clock:type_name -> baton.wire.v1.WallClock
+	116, // 252: baton.wire.v1.ClusterRow.tuning:type_name -> baton.wire.v1.Tuning
+	114, // 253: baton.wire.v1.ClusterRow.access:type_name -> baton.wire.v1.AccessRules
+	154, // 254: baton.wire.v1.WallClock.jumps:type_name -> baton.wire.v1.TimeJump
+	157, // 255: baton.wire.v1.JoinToken.uses:type_name -> baton.wire.v1.JoinTokenUse
+	19,  // 256: baton.wire.v1.WorkerRow.endpoint:type_name -> baton.wire.v1.Endpoint
+	0,   // 257: baton.wire.v1.WorkerRow.state:type_name -> baton.wire.v1.WorkerState
+	23,  // 258: baton.wire.v1.WorkerRow.place:type_name -> baton.wire.v1.Place
+	38,  // 259: baton.wire.v1.CachedReply.reply:type_name -> baton.wire.v1.Reply
+	161, // 260: baton.wire.v1.ClientWindow.replies:type_name -> baton.wire.v1.CachedReply
+	18,  // 261: baton.wire.v1.OwnerChange.owner:type_name -> baton.wire.v1.Owner
+	18,  // 262: baton.wire.v1.SessionRow.owner:type_name -> baton.wire.v1.Owner
+	160, // 263: baton.wire.v1.SessionRow.attachments:type_name -> baton.wire.v1.Attachment
+	31,  // 264: baton.wire.v1.SessionRow.state:type_name -> baton.wire.v1.Change
+	162, // 265: baton.wire.v1.SessionRow.clients:type_name -> baton.wire.v1.ClientWindow
+	163, // 266: baton.wire.v1.SessionRow.outbox:type_name -> baton.wire.v1.Push
+	164, // 267: baton.wire.v1.SessionRow.history:type_name -> baton.wire.v1.OwnerChange
+	52,  // 268: baton.wire.v1.SessionRow.timers:type_name -> baton.wire.v1.Timer
+	49,  // 269: baton.wire.v1.SessionRow.members:type_name -> baton.wire.v1.Member
+	17,  // 270: baton.wire.v1.SessionRow.expulsions:type_name -> baton.wire.v1.Expulsions
+	41,  // 271: baton.wire.v1.SessionRow.listing:type_name -> baton.wire.v1.Listing
+	32,  // 272: baton.wire.v1.SessionRow.collections:type_name -> baton.wire.v1.Collection
+	18,  // 273: baton.wire.v1.Migration.source:type_name -> baton.wire.v1.Owner
+	18,  // 274: baton.wire.v1.Migration.target:type_name -> baton.wire.v1.Owner
+	10,  // 275: baton.wire.v1.Migration.phase:type_name -> baton.wire.v1.Phase
+	2,   // 276: baton.wire.v1.Migration.reason:type_name -> baton.wire.v1.Reason
+	81,  // 277: baton.wire.v1.Migration.metadata:type_name -> baton.wire.v1.Label
+	4,   // 278: baton.wire.v1.Job.kind:type_name -> baton.wire.v1.JobKind
+	5,   // 279: baton.wire.v1.Job.state:type_name -> baton.wire.v1.JobState
+	95,  // 280: baton.wire.v1.Job.pace:type_name -> baton.wire.v1.Pace
+	6,   // 281: baton.wire.v1.Job.placement:type_name -> baton.wire.v1.Placement
+	217, // 282: baton.wire.v1.Job.code:type_name -> baton.wire.v1.Code
+	168, // 283: baton.wire.v1.Job.pauses:type_name -> baton.wire.v1.PauseBucket
+	96,  // 284: baton.wire.v1.Job.plan:type_name -> baton.wire.v1.PlannedMove
+	18,  // 285: baton.wire.v1.Job.targets:type_name -> baton.wire.v1.Owner
+	217, // 286: baton.wire.v1.Closed.why:type_name -> baton.wire.v1.Code
+	173, // 287: baton.wire.v1.SnapshotRecord.begin:type_name -> baton.wire.v1.SnapshotBegin
+	171, // 288: baton.wire.v1.SnapshotRecord.row:type_name -> baton.wire.v1.Row
+	118, // 289: baton.wire.v1.SnapshotRecord.key_quota:type_name -> baton.wire.v1.KeyQuota
+	111, // 290: baton.wire.v1.SnapshotRecord.key_writer:type_name -> baton.wire.v1.KeyWriter
+	109, // 291: baton.wire.v1.SnapshotRecord.key_history:type_name -> baton.wire.v1.KeyHistory
+	108, // 292: baton.wire.v1.SnapshotRecord.key:type_name -> baton.wire.v1.KeyRow
+	174, // 293: baton.wire.v1.SnapshotRecord.end:type_name -> baton.wire.v1.SnapshotEnd
+	11,  // 294: baton.wire.v1.CellMember.state:type_name -> baton.wire.v1.CellState
+	177, // 295: baton.wire.v1.CellList.members:type_name -> baton.wire.v1.CellMember
+	175, // 296: baton.wire.v1.CellRecord.slots:type_name -> baton.wire.v1.SlotRange
+	176, // 297: baton.wire.v1.CellRecord.outgoing:type_name -> baton.wire.v1.Handoff
+	176, // 298: baton.wire.v1.CellRecord.incoming:type_name -> baton.wire.v1.Handoff
+	178, // 299: baton.wire.v1.CellRecord.cells:type_name -> baton.wire.v1.CellList
+	175, // 300: baton.wire.v1.CellRecord.given:type_name -> baton.wire.v1.SlotRange
+	184, // 301: baton.wire.v1.CellRecord.received:type_name -> baton.wire.v1.CellLink
+	159, // 302: baton.wire.v1.CellRecord.workers:type_name -> baton.wire.v1.WorkerRow
+	180, // 303: baton.wire.v1.CellRecord.settings:type_name -> baton.wire.v1.Settings
+	158, // 304: baton.wire.v1.Settings.keys:type_name -> baton.wire.v1.KeyGeneration
+	121, // 305: baton.wire.v1.Settings.api_tokens:type_name -> baton.wire.v1.APIToken
+	124, // 306: baton.wire.v1.Settings.trust:type_name -> baton.wire.v1.Trust
+	117, // 307: baton.wire.v1.Settings.identity_quota:type_name -> baton.wire.v1.Quota
+	117, // 308: baton.wire.v1.Settings.address_quota:type_name -> baton.wire.v1.Quota
+	118, // 309: baton.wire.v1.Settings.key_quotas:type_name -> baton.wire.v1.KeyQuota
+	116, // 310: baton.wire.v1.Settings.tuning:type_name -> baton.wire.v1.Tuning
+	114, // 311: baton.wire.v1.Settings.access:type_name -> baton.wire.v1.AccessRules
+	128, // 312: baton.wire.v1.Settings.backup_policy:type_name -> baton.wire.v1.BackupPolicy
+	170, // 313: baton.wire.v1.RevocationRange.revocations:type_name -> baton.wire.v1.Revocation
+	179, // 314: baton.wire.v1.CellRow.record:type_name -> baton.wire.v1.CellRecord
+	204, // 315: baton.wire.v1.CellRow.ceded:type_name -> baton.wire.v1.OwnSlots
+	183, // 316: baton.wire.v1.CellRow.recovery:type_name -> baton.wire.v1.CellRecovery
+	185, // 317: baton.wire.v1.CellLink.batch:type_name -> baton.wire.v1.MessageRef
+	186, // 318: baton.wire.v1.CellLink.receipts:type_name -> baton.wire.v1.Receipt
+	217, // 319: baton.wire.v1.Receipt.code:type_name -> baton.wire.v1.Code
+	47,  // 320: baton.wire.v1.Parcel.inbox:type_name -> baton.wire.v1.Message
+	47,  // 321: baton.wire.v1.Parcel.outgoing:type_name -> baton.wire.v1.Message
+	170, // 322: baton.wire.v1.Parcel.revocations:type_name -> baton.wire.v1.Revocation
+	18,  // 323: baton.wire.v1.Parcel.target:type_name -> baton.wire.v1.Owner
+	171, // 324: baton.wire.v1.ParcelPage.rows:type_name -> baton.wire.v1.Row
+	171, // 325: baton.wire.v1.ItemPiece.rows:type_name -> baton.wire.v1.Row
+	176, // 326: baton.wire.v1.CopyItems.handoff:type_name -> baton.wire.v1.Handoff
+	176, // 327: baton.wire.v1.ExportUnowned.handoff:type_name -> baton.wire.v1.Handoff
+	11,  // 328: baton.wire.v1.SetCellState.state:type_name -> baton.wire.v1.CellState
+	179, // 329: baton.wire.v1.CopyRoster.records:type_name -> baton.wire.v1.CellRecord
+	181, // 330: baton.wire.v1.CopyRoster.revocations:type_name -> baton.wire.v1.RevocationRange
+	176, // 331: baton.wire.v1.ExpectSlots.handoff:type_name -> baton.wire.v1.Handoff
+	176, // 332: baton.wire.v1.OfferSlots.handoff:type_name -> baton.wire.v1.Handoff
+	176, // 333: baton.wire.v1.ImportSessions.handoff:type_name -> baton.wire.v1.Handoff
+	192, // 334: baton.wire.v1.ImportSessions.roster:type_name -> baton.wire.v1.CellVersion
+	187, // 335: baton.wire.v1.ImportSessions.parcels:type_name -> baton.wire.v1.Parcel
+	188, // 336: baton.wire.v1.ImportSessions.pages:type_name -> baton.wire.v1.ParcelPage
+	171, // 337: baton.wire.v1.ImportSessions.rows:type_name -> baton.wire.v1.Row
+	170, // 338: baton.wire.v1.ImportSessions.revocations:type_name -> baton.wire.v1.Revocation
+	189, // 339: baton.wire.v1.ImportSessions.pieces:type_name -> baton.wire.v1.ItemPiece
+	176, // 340: baton.wire.v1.CedeSlots.handoff:type_name -> baton.wire.v1.Handoff
+	176, // 341: baton.wire.v1.OwnSlots.handoff:type_name -> baton.wire.v1.Handoff
+	176, // 342: baton.wire.v1.ForgetSlots.handoff:type_name -> baton.wire.v1.Handoff
+	47,  // 343: baton.wire.v1.DeliverMessages.messages:type_name -> baton.wire.v1.Message
+	186, // 344: baton.wire.v1.SettleMessages.receipts:type_name -> baton.wire.v1.Receipt
+	179, // 345: baton.wire.v1.CellReport.record:type_name -> baton.wire.v1.CellRecord
+	184, // 346: baton.wire.v1.CellReport.link:type_name -> baton.wire.v1.CellLink
+	210, // 347: baton.wire.v1.ReconcileCell.reports:type_name -> baton.wire.v1.CellReport
+	179, // 348: baton.wire.v1.ReconcileCell.former:type_name -> baton.wire.v1.CellRecord
+	349, // [349:349] is the sub-list for method output_type
+	349, // [349:349] is the sub-list for method input_type
+	349, // [349:349] is the sub-list for extension type_name
+	349, // [349:349] is the sub-list for extension extendee
+	0,   // [0:349] is the sub-list for field type_name
 }
 
 func init() { file_wire_log_proto_init() }
@@ -20433,7 +20548,6 @@ func file_wire_log_proto_init() {
 		(*Command_FenceCell)(nil),
 		(*Command_ReconcileCell)(nil),
 		(*Command_PurgeSessions)(nil),
-		(*Command_BindClose)(nil),
 		(*Command_Sleep)(nil),
 		(*Command_ExportUnowned)(nil),
 		(*Command_CopyItems)(nil),
@@ -20448,6 +20562,7 @@ func file_wire_log_proto_init() {
 		(*Command_BeginErasure)(nil),
 		(*Command_SweepErasure)(nil),
 		(*Command_RenewSession)(nil),
+		(*Command_RecordRefusal)(nil),
 	}
 	file_wire_log_proto_msgTypes[27].OneofWrappers = []any{
 		(*Write_Client)(nil),
@@ -20456,8 +20571,8 @@ func file_wire_log_proto_init() {
 		(*Write_Delivery)(nil),
 		(*Write_Hook)(nil),
 	}
-	file_wire_log_proto_msgTypes[102].OneofWrappers = []any{}
-	file_wire_log_proto_msgTypes[124].OneofWrappers = []any{
+	file_wire_log_proto_msgTypes[103].OneofWrappers = []any{}
+	file_wire_log_proto_msgTypes[125].OneofWrappers = []any{
 		(*NoteArchive_Segment)(nil),
 		(*NoteArchive_Base)(nil),
 		(*NoteArchive_GapUntil)(nil),
@@ -20467,12 +20582,12 @@ func file_wire_log_proto_init() {
 		(*NoteArchive_BaseWanted)(nil),
 		(*NoteArchive_FollowClocks)(nil),
 	}
-	file_wire_log_proto_msgTypes[126].OneofWrappers = []any{
+	file_wire_log_proto_msgTypes[127].OneofWrappers = []any{
 		(*SegmentRecord_Begin)(nil),
 		(*SegmentRecord_Entry)(nil),
 		(*SegmentRecord_End)(nil),
 	}
-	file_wire_log_proto_msgTypes[158].OneofWrappers = []any{
+	file_wire_log_proto_msgTypes[159].OneofWrappers = []any{
 		(*SnapshotRecord_Begin)(nil),
 		(*SnapshotRecord_Row)(nil),
 		(*SnapshotRecord_KeyQuota)(nil),
@@ -20487,7 +20602,7 @@ func file_wire_log_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_wire_log_proto_rawDesc), len(file_wire_log_proto_rawDesc)),
 			NumEnums:      13,
-			NumMessages:   203,
+			NumMessages:   204,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -4338,9 +4338,10 @@ type CallReq struct {
 	Incarnation uint64                 `protobuf:"varint,2,opt,name=incarnation,proto3" json:"incarnation,omitempty"` // of the calling node
 	// calls holds the node's oldest unanswered calls to the session, by rising seq. The first
 	// seq acknowledges all earlier replies; see Write.caller.
-	Calls []*NodeCall `protobuf:"bytes,3,rep,name=calls,proto3" json:"calls,omitempty"`
-	Query *NodeCall   `protobuf:"bytes,4,opt,name=query,proto3" json:"query,omitempty"`
-	Close bool        `protobuf:"varint,5,opt,name=close,proto3" json:"close,omitempty"`
+	Calls    []*NodeCall `protobuf:"bytes,3,rep,name=calls,proto3" json:"calls,omitempty"`
+	Query    *NodeCall   `protobuf:"bytes,4,opt,name=query,proto3" json:"query,omitempty"`
+	Close    bool        `protobuf:"varint,5,opt,name=close,proto3" json:"close,omitempty"`
+	CloseKey *KeyedCall  `protobuf:"bytes,8,opt,name=close_key,json=closeKey,proto3" json:"close_key,omitempty"` // as in CloseSession
 	// The life that the calls or the close are meant for. The owner of any other life refuses them.
 	FirstEpoch uint64 `protobuf:"varint,6,opt,name=first_epoch,json=firstEpoch,proto3" json:"first_epoch,omitempty"`
 	Recovery   uint32 `protobuf:"varint,7,opt,name=recovery,proto3" json:"recovery,omitempty"`
@@ -4409,6 +4410,13 @@ func (x *CallReq) GetClose() bool {
 		return x.Close
 	}
 	return false
+}
+
+func (x *CallReq) GetCloseKey() *KeyedCall {
+	if x != nil {
+		return x.CloseKey
+	}
+	return nil
 }
 
 func (x *CallReq) GetFirstEpoch() uint64 {
@@ -4708,9 +4716,11 @@ type CallResp struct {
 	Recovery   uint32 `protobuf:"varint,5,opt,name=recovery,proto3" json:"recovery,omitempty"`
 	Untouched  bool   `protobuf:"varint,6,opt,name=untouched,proto3" json:"untouched,omitempty"` // with refusal: this request has not run any of the remaining calls
 	// The number of calls at the end of the request that the owner has dropped. This request does not make them take effect.
-	Dropped       uint32 `protobuf:"varint,7,opt,name=dropped,proto3" json:"dropped,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Dropped uint32 `protobuf:"varint,7,opt,name=dropped,proto3" json:"dropped,omitempty"`
+	// The seqs of the calls whose errors this request has recorded under their idempotency keys.
+	RecordedErrors []uint64 `protobuf:"varint,8,rep,packed,name=recorded_errors,json=recordedErrors,proto3" json:"recorded_errors,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *CallResp) Reset() {
@@ -4785,6 +4795,13 @@ func (x *CallResp) GetDropped() uint32 {
 		return x.Dropped
 	}
 	return 0
+}
+
+func (x *CallResp) GetRecordedErrors() []uint64 {
+	if x != nil {
+		return x.RecordedErrors
+	}
+	return nil
 }
 
 var File_wire_peer_proto protoreflect.FileDescriptor
@@ -5151,13 +5168,14 @@ const file_wire_peer_proto_rawDesc = "" +
 	"\aprepare\x18\x01 \x01(\rR\aprepare\"5\n" +
 	"\tLevelResp\x12\x14\n" +
 	"\x05level\x18\x01 \x01(\rR\x05level\x12\x12\n" +
-	"\x04node\x18\x02 \x01(\tR\x04node\"\x93\x02\n" +
+	"\x04node\x18\x02 \x01(\tR\x04node\"\xca\x02\n" +
 	"\aCallReq\x12\x18\n" +
 	"\asession\x18\x01 \x01(\tR\asession\x12 \n" +
 	"\vincarnation\x18\x02 \x01(\x04R\vincarnation\x12-\n" +
 	"\x05calls\x18\x03 \x03(\v2\x17.baton.wire.v1.NodeCallR\x05calls\x12-\n" +
 	"\x05query\x18\x04 \x01(\v2\x17.baton.wire.v1.NodeCallR\x05query\x12\x14\n" +
-	"\x05close\x18\x05 \x01(\bR\x05close\x12\x1f\n" +
+	"\x05close\x18\x05 \x01(\bR\x05close\x125\n" +
+	"\tclose_key\x18\b \x01(\v2\x18.baton.wire.v1.KeyedCallR\bcloseKey\x12\x1f\n" +
 	"\vfirst_epoch\x18\x06 \x01(\x04R\n" +
 	"firstEpoch\x12\x1a\n" +
 	"\brecovery\x18\a \x01(\rR\brecovery\x12\x1b\n" +
@@ -5191,7 +5209,7 @@ const file_wire_peer_proto_rawDesc = "" +
 	"token_hash\x18\x05 \x01(\fR\ttokenHash\x12 \n" +
 	"\vsecret_hash\x18\xd8\x04 \x01(\fR\n" +
 	"secretHash\x12\x11\n" +
-	"\x03tab\x18\xd9\x04 \x01(\tR\x03tabJ\x04\b\x03\x10\x04\"\xfa\x01\n" +
+	"\x03tab\x18\xd9\x04 \x01(\tR\x03tabJ\x04\b\x03\x10\x04\"\xa3\x02\n" +
 	"\bCallResp\x12.\n" +
 	"\areplies\x18\x01 \x03(\v2\x14.baton.wire.v1.ReplyR\areplies\x12.\n" +
 	"\arefusal\x18\x02 \x01(\v2\x14.baton.wire.v1.ReplyR\arefusal\x12\x19\n" +
@@ -5200,7 +5218,8 @@ const file_wire_peer_proto_rawDesc = "" +
 	"firstEpoch\x12\x1a\n" +
 	"\brecovery\x18\x05 \x01(\rR\brecovery\x12\x1c\n" +
 	"\tuntouched\x18\x06 \x01(\bR\tuntouched\x12\x18\n" +
-	"\adropped\x18\a \x01(\rR\adropped*D\n" +
+	"\adropped\x18\a \x01(\rR\adropped\x12'\n" +
+	"\x0frecorded_errors\x18\b \x03(\x04R\x0erecordedErrors*D\n" +
 	"\aVerdict\x12\x12\n" +
 	"\x0eVERDICT_ACCEPT\x10\x00\x12\x12\n" +
 	"\x0eVERDICT_REJECT\x10\x01\x12\x11\n" +
@@ -5303,8 +5322,9 @@ var file_wire_peer_proto_goTypes = []any{
 	(*ReadMarker)(nil),      // 91: baton.wire.v1.ReadMarker
 	(*KeyOp)(nil),           // 92: baton.wire.v1.KeyOp
 	(*KeyAnswer)(nil),       // 93: baton.wire.v1.KeyAnswer
-	(*Grant)(nil),           // 94: baton.wire.v1.Grant
-	(*Reply)(nil),           // 95: baton.wire.v1.Reply
+	(*KeyedCall)(nil),       // 94: baton.wire.v1.KeyedCall
+	(*Grant)(nil),           // 95: baton.wire.v1.Grant
+	(*Reply)(nil),           // 96: baton.wire.v1.Reply
 }
 var file_wire_peer_proto_depIdxs = []int32{
 	76, // 0: baton.wire.v1.PeerHello.refused:type_name -> baton.wire.v1.Code
@@ -5354,17 +5374,18 @@ var file_wire_peer_proto_depIdxs = []int32{
 	93, // 44: baton.wire.v1.KeyQueryResp.answers:type_name -> baton.wire.v1.KeyAnswer
 	73, // 45: baton.wire.v1.CallReq.calls:type_name -> baton.wire.v1.NodeCall
 	73, // 46: baton.wire.v1.CallReq.query:type_name -> baton.wire.v1.NodeCall
-	71, // 47: baton.wire.v1.DetourReq.call:type_name -> baton.wire.v1.CallReq
-	74, // 48: baton.wire.v1.NodeCall.caller:type_name -> baton.wire.v1.ExternalCaller
-	85, // 49: baton.wire.v1.ExternalCaller.permission:type_name -> baton.wire.v1.Permission
-	94, // 50: baton.wire.v1.ExternalCaller.grant:type_name -> baton.wire.v1.Grant
-	95, // 51: baton.wire.v1.CallResp.replies:type_name -> baton.wire.v1.Reply
-	95, // 52: baton.wire.v1.CallResp.refusal:type_name -> baton.wire.v1.Reply
-	53, // [53:53] is the sub-list for method output_type
-	53, // [53:53] is the sub-list for method input_type
-	53, // [53:53] is the sub-list for extension type_name
-	53, // [53:53] is the sub-list for extension extendee
-	0,  // [0:53] is the sub-list for field type_name
+	94, // 47: baton.wire.v1.CallReq.close_key:type_name -> baton.wire.v1.KeyedCall
+	71, // 48: baton.wire.v1.DetourReq.call:type_name -> baton.wire.v1.CallReq
+	74, // 49: baton.wire.v1.NodeCall.caller:type_name -> baton.wire.v1.ExternalCaller
+	85, // 50: baton.wire.v1.ExternalCaller.permission:type_name -> baton.wire.v1.Permission
+	95, // 51: baton.wire.v1.ExternalCaller.grant:type_name -> baton.wire.v1.Grant
+	96, // 52: baton.wire.v1.CallResp.replies:type_name -> baton.wire.v1.Reply
+	96, // 53: baton.wire.v1.CallResp.refusal:type_name -> baton.wire.v1.Reply
+	54, // [54:54] is the sub-list for method output_type
+	54, // [54:54] is the sub-list for method input_type
+	54, // [54:54] is the sub-list for extension type_name
+	54, // [54:54] is the sub-list for extension extendee
+	0,  // [0:54] is the sub-list for field type_name
 }
 
 func init() { file_wire_peer_proto_init() }

@@ -1,6 +1,7 @@
 package state
 
 import (
+	"cmp"
 	"time"
 
 	"github.com/baton-cluster/baton/internal/wire"
@@ -25,7 +26,7 @@ const (
 	MessageEarlierSession = "the call ran in an earlier session with this id: use a new idempotency key for a new call"
 )
 
-// Record is the outcome of a call that had an idempotency key.
+// Record is the outcome of a call, an open or a close that had an idempotency key.
 type Record struct {
 	Session    string
 	FirstEpoch uint64
@@ -175,7 +176,7 @@ func (r *Reader) isShareFull(firstEpoch uint64, k *wire.KeyedCall) bool {
 func (r *Reader) quotaOfShare(share uint64) uint64 {
 	switch {
 	case wire.IsShareOfBackend(share):
-		return r.apiTokens.quotas[share].GetBytes()
+		return cmp.Or(r.apiTokens.quotas[share], r.apiTokens.quotas[wire.ShareOfCloses(share)]).GetBytes()
 	case wire.IsShareOfAddress(share):
 		return r.cluster.GetAddressQuota().GetBytes() / 4
 	}
@@ -191,6 +192,12 @@ func (r *Reader) ranInEarlierSession(k *wire.KeyedCall) bool {
 	}
 	_, found := recordsBySecret.First(r, table.Range{Prefix: table.NewKey().Uint(k.GetSecret()).Uint(k.GetKeyHigh()).Uint(k.GetKeyLow())})
 	return found
+}
+
+// HasOutcome reports whether the request k has an idempotency record that applies to later sessions with the given id. It
+// reports false if k is nil.
+func (r *Reader) HasOutcome(session string, k *wire.KeyedCall) bool {
+	return k != nil && (r.Record(session, 0, k) != nil || r.ranInEarlierSession(k))
 }
 
 // LookUpKey checks the idempotency key of a call before the call runs. The session is named by its id and the epoch in

@@ -36,7 +36,7 @@ type Router interface {
 	FindInLog(ctx context.Context, session string) (*wire.Location, error)
 	LocalLocation(session string) *wire.Location
 	Forget(session string)
-	CloseUnowned(ctx context.Context, session string, epoch uint64) error
+	CloseUnowned(context.Context, *wire.CloseUnowned) error
 	IsOfUnknownType(session string) bool
 	ChooseID(ctx context.Context, id string, nearby bool) string
 	AwaitOwnerLoss(ctx context.Context, session string, loc *wire.Location)
@@ -218,13 +218,16 @@ func (c *Caller) OpenSessionFor(
 
 // CloseSession closes a session. A retry never closes a later session of the same id.
 func (c *Caller) CloseSession(ctx context.Context, session string) error {
-	return ctxerr.Wrap(ctx, c.CloseLife(ctx, session, wire.Life{}))
+	return ctxerr.Wrap(ctx, c.CloseLife(ctx, session, wire.Life{}, nil))
 }
 
 // CloseLife closes a session. An id can be opened again after its session has ended, so the parameter life says which
 // of the sessions with this id is meant. CloseLife succeeds without effect if that session has ended already. With the
 // zero Life, it closes the session that its first attempt finds.
-func (c *Caller) CloseLife(ctx context.Context, session string, life wire.Life) error {
+//
+// If key is not nil, success means that the close is recorded under that idempotency key. So CloseLife then fails with
+// SESSION_CLOSED if the session has ended, and with wire.ErrCloseAnswered if the key has a record.
+func (c *Caller) CloseLife(ctx context.Context, session string, life wire.Life, key *wire.KeyedCall) error {
 	if handler.HoldsSession(ctx) {
 		return errBlockingCall
 	}
@@ -236,6 +239,8 @@ func (c *Caller) CloseLife(ctx context.Context, session string, life wire.Life) 
 		isReplaced := err == nil && !loc.Life().IsSameSession(life)
 		hasEnded := isGone(err) || isReplaced
 		switch {
+		case life != wire.Life{} && hasEnded && key != nil:
+			return wire.Errorf(wire.Code_SESSION_CLOSED, "session %q has ended", session)
 		case life != wire.Life{} && hasEnded:
 			return nil
 		case err != nil:
@@ -243,9 +248,10 @@ func (c *Caller) CloseLife(ctx context.Context, session string, life wire.Life) 
 		}
 		life = loc.Life()
 		if !loc.GetValid() {
-			return c.cfg.Router.CloseUnowned(ctx, session, loc.GetEpoch())
+			return c.cfg.Router.CloseUnowned(ctx, &wire.CloseUnowned{Session: session, Epoch: loc.GetEpoch(), Key: key})
 		}
-		_, err = c.send(ctx, loc, &wire.CallReq{Session: session, Close: true, FirstEpoch: life.FirstEpoch, Recovery: life.Recovery})
+		req := &wire.CallReq{Session: session, Close: true, CloseKey: key, FirstEpoch: life.FirstEpoch, Recovery: life.Recovery}
+		_, err = c.send(ctx, loc, req)
 		return err
 	})
 }

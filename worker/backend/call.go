@@ -56,6 +56,8 @@ type call struct {
 	// before that. If the id is then opened again, or the cluster is recovered, the call is not retried, because only
 	// the original session's deduplication window can recognize the repeat (P3).
 	life wire.Life
+	// isErrorRecorded is set if the owner has recorded the call's error under its idempotency key.
+	isErrorRecorded bool
 
 	reply *wire.Reply
 	done  chan struct{} // closed when reply is set
@@ -124,7 +126,10 @@ func (c *Caller) call(ctx context.Context, req Request) (Response, error) {
 		result, err := outcome(reply)
 		if reply.GetCode() != wire.Code_NO_APP || !c.awaitApp(ctx, session, &wait) {
 			mayHaveRun := err != nil && cl.life != wire.Life{}
-			return Response{Payload: result, Replayed: reply.GetReplayed(), MayHaveRun: mayHaveRun, Owner: cl.owner}, err
+			return Response{
+				Payload: result, Replayed: reply.GetReplayed(), IsErrorRecorded: cl.isErrorRecorded || reply.GetReplayed(),
+				MayHaveRun: mayHaveRun, Owner: cl.owner,
+			}, err
 		}
 		firstSeq, lastErr = cmp.Or(firstSeq, cl.seq), err
 	}
@@ -248,6 +253,9 @@ func (c *Caller) attemptCalls(session string, calls []*call) ([]*wire.Reply, err
 			return nil, err
 		}
 		return slices.Repeat([]*wire.Reply{errorReply(err)}, len(calls)), nil
+	}
+	for _, cl := range calls {
+		cl.isErrorRecorded = slices.Contains(resp.GetRecordedErrors(), cl.seq)
 	}
 	_, err = outcome(resp.GetRefusal())
 	isDropped := wire.CodeOf(err) == wire.Code_NO_APP || isShed(req, resp)

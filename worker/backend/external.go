@@ -32,6 +32,9 @@ type Response struct {
 	// Replayed is set if the payload or the error is the stored outcome of an earlier call with the same idempotency
 	// key. The flag may be false for such an outcome if this node had to repeat its request to the owner.
 	Replayed bool
+	// IsErrorRecorded is set if a call's error is known to be recorded under its idempotency key. Otherwise another copy
+	// of the call may still take effect.
+	IsErrorRecorded bool
 	// LastPush is set for a query. It is the position in the session's pushes that matches the state which the query
 	// has read, so a client that subscribes from there misses no later push.
 	LastPush wire.PushCursor

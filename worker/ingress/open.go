@@ -25,6 +25,8 @@ type Admission struct {
 	DeadlineUS uint64
 	// Issuer is the name of the API token that has issued the client's token for opening a session, or empty.
 	Issuer string
+	// Keys has the idempotency keys of an HTTP request that opens a session, or is nil.
+	Keys *wire.OpenKeys
 }
 
 // handleOpen opens a session, and attaches the client here or directs it to the owner. It returns nil if it
@@ -180,6 +182,9 @@ func (s *Server) Open(ctx context.Context, f *wire.OpenReq, identity string, cli
 		Session: f.GetSession(), Nonce: f.GetNonce(), SecretHash: wire.HashSecret(f.GetSecret()), TtlUs: ttlOrDefault(f),
 		Shared: f.GetShared(), By: wire.OpenedByNode, Identity: identity, Again: f.GetAgain(),
 		IssuedUs: s.cfg.Wall().UnixMicro(),
+	}
+	if client != nil {
+		open.Keys = client.Keys
 	}
 	byToken := client != nil && client.Nonce != nil
 	if client != nil && client.Token != nil {

@@ -88,6 +88,8 @@ type Request struct {
 	// derives from this value. So all requests with the same value open at most one session, even if a delayed copy
 	// arrives after that session has ended (S10). A generated id is opened only if Opener is its nonce; see wire.TypedID.
 	Opener []byte
+	// Keys has the idempotency keys for the Open, or is nil.
+	Keys *wire.OpenKeys
 }
 
 // Admit checks that the application gives the user the permission r.Needs in the session, and returns the session's
@@ -192,7 +194,7 @@ func (r Request) openCommand(ttlUS uint64) *wire.OpenSession {
 	}
 	return &wire.OpenSession{
 		Session: r.Session, Nonce: nonce[:wire.IDBytes], SecretHash: hash[:], TtlUs: ttlUS, Shared: true, By: "login",
-		Identity: g.GetIdentity(), Address: g.GetAddress(), IssuedUs: g.GetIssuedUs(),
+		Identity: g.GetIdentity(), Address: g.GetAddress(), IssuedUs: g.GetIssuedUs(), Keys: r.Keys,
 	}
 }
 

@@ -144,5 +144,5 @@ func (o *Operator) closeSession(ctx context.Context, req admin.SessionAct) (stru
 		return struct{}{}, err
 	}
 	o.cfg.Log.Info("an operator closes a session", "session", req.ID, "by", req.By)
-	return struct{}{}, o.cfg.Sessions.CloseLife(ctx, req.ID, life)
+	return struct{}{}, o.cfg.Sessions.CloseLife(ctx, req.ID, life, nil)
 }

@@ -66,21 +66,25 @@ func (r *Router) findRemotely(ctx context.Context, req *wire.LocateReq) (*wire.L
 }
 
 // CloseUnowned closes a session that has no valid owner, directly through the log. So it works even if no worker can
-// serve the session. The command is refused if the session is no longer in the given epoch. Every failure is RETRY: the
-// session may have got an owner, or may have ended, so the caller must locate it again.
-func (r *Router) CloseUnowned(ctx context.Context, session string, epoch uint64) (err error) {
+// serve the session. The command is refused if the session is no longer in the given epoch. Every failure but
+// wire.ErrCloseAnswered is RETRY: the session may have got an owner, or may have ended, so the caller must locate it again.
+func (r *Router) CloseUnowned(ctx context.Context, c *wire.CloseUnowned) (err error) {
 	ctx, cancel := context.WithTimeout(ctx, Timeout)
 	defer cancel()
-	defer r.cache.forget(session)
-	cmd := &wire.Command{Kind: &wire.Command_CloseUnowned{CloseUnowned: &wire.CloseUnowned{Session: session, Epoch: epoch}}}
+	defer r.cache.forget(c.GetSession())
+	cmd := &wire.Command{Kind: &wire.Command_CloseUnowned{CloseUnowned: c}}
 	res := make([]*wire.Result, 1)
 	if r.cfg.Cells != nil {
 		res[0], err = r.cfg.Cells.ProposeForSession(ctx, cmd)
 	} else {
 		res, err = r.cfg.Propose(ctx, cmd)
 	}
-	if err == nil && res[0].GetCode() == wire.Code_OK {
+	switch {
+	case err != nil:
+	case res[0].GetCode() == wire.Code_OK:
 		return nil
+	case res[0].GetCode() == wire.Code_IDEMPOTENCY_KEY_REUSED:
+		return wire.ErrCloseAnswered
 	}
 	return wire.Errorf(wire.Code_RETRY, "the session cannot be closed at the moment: retry")
 }
