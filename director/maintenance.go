@@ -158,18 +158,18 @@ func (r *run) planAssignments(s *state.Reader, lost []state.Summary) []proposal 
 }
 
 // queueExpiries proposes the expiry of the next batch of sessions past their TTL. For a while
-// after an election only the sessions expire whose TTL passed during an outage, so that clients
-// that returned in time but found no leader can retry.
-func (r *run) queueExpiries(now time.Duration, s *state.Reader) {
+// after an election, sessions expire that while later, so that clients that returned in time but
+// found no leader can retry. It counts from the end of the TTL, so further elections add nothing.
+func (r *run) queueExpiries(now time.Duration, nowUS uint64, s *state.Reader) {
 	k := &r.maint
 	if k.expiring {
 		return
 	}
-	list := s.ExpiredSessions
+	byUS := s.TimeUS()
 	if now-r.began < migrate.ReconnectMin {
-		list = s.SessionsExpiredInOutage
+		byUS = state.TimeLeft(nowUS, uint64(migrate.ReconnectMin.Microseconds()))
 	}
-	past := list(r.cfg.ExpireBatch)
+	past := s.ExpiredSessions(byUS, r.cfg.ExpireBatch)
 	batch := make([]proposal, 0, len(past))
 	removed := 0
 	for i := range past {

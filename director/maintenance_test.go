@@ -672,7 +672,7 @@ func TestNothingExpiresRightAfterAnElection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, "n1", "n2")
 		w.open("s", "n1", false)
-		time.Sleep(2 * time.Hour)
+		time.Sleep(time.Hour)
 		var log bytes.Buffer
 		_, end := w.director(func(c *DirectorConfig) { c.Log = slog.New(slog.NewTextHandler(&log, nil)) })
 		defer end()
@@ -687,6 +687,22 @@ func TestNothingExpiresRightAfterAnElection(t *testing.T) {
 		end()
 		if !strings.Contains(log.String(), "session=s") || !strings.Contains(log.String(), "ttl=1h0m0s") {
 			t.Errorf("the log does not say why the session has ended: %s", &log)
+		}
+	})
+}
+
+func TestElectionsDoNotPutOffAnExpiry(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, "n1", "n2")
+		w.open("s", "n1", false)
+		time.Sleep(time.Hour)
+		for range 4 {
+			_, end := w.director()
+			time.Sleep(migrate.ReconnectMin / 3)
+			end()
+		}
+		if w.row("s") != nil {
+			t.Error("the session does not expire")
 		}
 	})
 }

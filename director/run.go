@@ -265,7 +265,7 @@ func (r *run) scanStore(now time.Duration) {
 		workers, r.maint.lease = s.Workers(), s.LeaseDuration()
 		r.queueAssignments(nowUS, s)
 		r.queueWakeups(nowUS, s)
-		r.queueExpiries(now, s)
+		r.queueExpiries(now, nowUS, s)
 		r.queueTickIfDue(now, nowUS, s)
 		starts = r.planJobs(now, nowUS, s)
 	})

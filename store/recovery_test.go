@@ -97,7 +97,7 @@ func TestRecoveredSessionsOutliveTheRest(t *testing.T) {
 	h.index = h.s.Index()
 	h.tick(rested - second - h.s.TimeUS())
 	h.refuse(wire.Code_RETRY, h.expireCmd("away"))
-	if len(h.s.ExpiredSessions(1)) > 0 {
+	if len(h.s.ExpiredSessions(h.s.TimeUS(), 1)) > 0 {
 		t.Error("a session whose client was away is listed as expired")
 	}
 	h.tick(second)

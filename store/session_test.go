@@ -337,12 +337,12 @@ func TestExpire(t *testing.T) {
 	m := h.begin("s", "w2")
 	h.tick(ttl - 1)
 	h.refuse(wire.Code_RETRY, h.expireCmd("s"))
-	if len(h.s.ExpiredSessions(10)) != 0 {
+	if len(h.s.ExpiredSessions(h.s.TimeUS(), 10)) != 0 {
 		t.Error("listed as expired too early")
 	}
 	h.ok(fenceCmd(h.owner("w1")))
 	h.tick(1)
-	if list := h.s.ExpiredSessions(10); len(list) != 1 || list[0].ID != "s" {
+	if list := h.s.ExpiredSessions(h.s.TimeUS(), 10); len(list) != 1 || list[0].ID != "s" {
 		t.Fatalf("expired %v", list)
 	}
 	stale := with(h.expireCmd("s"), func(c *wire.Command) { c.GetExpire().Epoch-- })

@@ -31,12 +31,29 @@ func TestJumpExpiresOnlySessionsWithoutClients(t *testing.T) {
 	end := h.ok(jump).TimeUs
 	h.refuse(wire.Code_CHANGE_MISMATCH, jump)
 	h.refuse(wire.Code_SESSION_EXPIRED, h.attachCmd("away", "c", 1))
-	for _, sum := range h.s.SessionsExpiredInOutage(10) {
+	for _, sum := range h.s.ExpiredSessions(0, 10) {
 		h.ok(h.expireCmd(sum.ID))
 	}
 	if h.s.Row("away") != nil || h.row("s").ExpiresUs != end+ttl {
 		t.Errorf("after a jump to %d: %v and %v", end, h.s.Row("away"), h.row("s"))
 	}
+}
+
+// A renewal grants more than a TTL, which must not look like a use after the outage has begun.
+func TestJumpExpiresARenewedSession(t *testing.T) {
+	h := newHarness(t).synced()
+	renew := func(id string) *wire.Command {
+		return commandOf(&wire.RenewSession{Session: id, FirstEpoch: h.row(id).FirstEpoch})
+	}
+	h.open("before", "w1")
+	h.open("after", "w1")
+	h.ok(renew("before"))
+	jump := h.syncCmd(10 * ttl)
+	h.tick(second)
+	h.ok(renew("after"))
+	h.ok(jump)
+	h.refuse(wire.Code_SESSION_EXPIRED, renew("before"))
+	h.ok(renew("after"))
 }
 
 func TestJumpForgetsNoClosedSession(t *testing.T) {

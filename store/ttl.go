@@ -13,10 +13,6 @@ func init() {
 	)
 }
 
-// renewalsPerTTL bounds how often readers renew a session within one TTL, because each RenewSession grants this part of
-// the TTL more.
-const renewalsPerTTL = 8
-
 // isValidTypeTTL reports whether a command may name us microseconds as the TTL of its session's type. Zero names none.
 func isValidTypeTTL(us uint64) bool { return us == 0 || wire.IsValidTTL(us) }
 
@@ -33,7 +29,7 @@ func updateTTL(tx *state.Tx, s *state.Session, c *wire.Write) {
 	case s.TTLUS < former:
 		s.ResetTTL(tx.TimeUS())
 	default:
-		s.ExpiresUS = max(s.ExpiresUS, state.SaturatingAdd(tx.TimeUS(), s.TTLUS))
+		s.ExtendTTL(tx.TimeUS())
 	}
 }
 
@@ -57,6 +53,6 @@ func applyRenewSession(tx *state.Tx, c *wire.RenewSession, res *wire.Result) {
 		res.Code = wire.Code_SESSION_EXPIRED
 	case !s.IsInUse():
 		s.TTLUS = max(s.TTLUS, c.GetTtlUs())
-		s.ExpiresUS = max(s.ExpiresUS, state.SaturatingAdd(tx.TimeUS(), s.TTLUS+s.TTLUS/renewalsPerTTL))
+		s.RenewTTL(tx.TimeUS())
 	}
 }

@@ -48,11 +48,22 @@ func (q nodeQuery) bindAndRun(ctx context.Context) (*wire.CallResp, error) {
 		return nil, err
 	}
 	resp, err := q.run(rd)
-	if err == nil && !q.confirm(ctx, rd) {
+	if err != nil {
+		return nil, err
+	}
+	if !q.confirm(ctx, rd) {
 		return nil, errNotOwner
 	}
-	return resp, err
+	if q.isUse(rd) {
+		if err := q.w.renewals.awaitIfOverdue(ctx, q.sum); err != nil {
+			return nil, err
+		}
+	}
+	return resp, nil
 }
+
+// isUse reports whether the query restarts its session's TTL. An operator's inspection does not.
+func (q nodeQuery) isUse(rd *read) bool { return rd.refusal == nil && !q.req.isNodesRead() }
 
 // reserveMemory reports whether the session may be active for the query. If so, the caller must activate it.
 func (q nodeQuery) reserveMemory() (ok bool) {
@@ -147,7 +158,7 @@ func (q nodeQuery) run(rd *read) (*wire.CallResp, error) {
 		rd.refusal = cmp.Or(q.w.access.checkExternalCaller(q.sum.ID, rd.act, q.req, wire.Permission_PERMISSION_LISTEN), rd.refusal)
 	}
 	began := q.w.cfg.Clock.Now()
-	if rd.refusal == nil && !q.req.isNodesRead() { // an operator's inspection is no use
+	if q.isUse(rd) {
 		q.w.renewals.noteUse(q.sum)
 		q.w.recentReads.add(q.sum.ID, began)
 	}

@@ -1,6 +1,7 @@
 package worker
 
 import (
+	"context"
 	"sync"
 	"time"
 
@@ -11,7 +12,8 @@ import (
 
 // Each use of a session restarts its TTL. A Write does that by itself. Queries and listeners leave no trace in the log, so
 // the node that serves them proposes a RenewSession when less than a whole TTL is left. That command grants an eighth of the
-// TTL more, so a session needs at most eight in one TTL. No query waits for it.
+// TTL more, so a session needs at most eight in one TTL. A query waits for it only if less than seven eighths of the TTL
+// are left, so a crash costs at most an eighth.
 
 const (
 	// renewalSlackDivisor and renewalSlackMax give the time for which a TTL counts as just restarted. So a query that
@@ -26,7 +28,18 @@ const (
 // renewals restarts the TTL of the sessions that are read at this node. It does not depend on who owns them.
 type renewals struct {
 	w       *Worker
-	pending sync.Map // its keys are the ids of the sessions whose renewal is under way
+	pending sync.Map // from a renewalKey to its *renewal
+}
+
+// renewal is a RenewSession that is under way, or has just ended.
+type renewal struct {
+	done chan struct{}
+	err  error // of the proposal; it is set when done is closed
+}
+
+type renewalKey struct {
+	session    string
+	firstEpoch uint64
 }
 
 // noteUse restarts the TTL of a session that is being read, if that is necessary. It does not block. It returns the time
@@ -53,15 +66,37 @@ func (r *renewals) noteUseOf(id string) time.Duration {
 	return r.noteUse(r.w.readSummary(id))
 }
 
-// propose proposes a RenewSession, unless another is under way. If it fails, the next use proposes another.
-func (r *renewals) propose(sum state.Summary) {
-	if _, isPending := r.pending.LoadOrStore(sum.ID, nil); isPending {
-		return
+// awaitIfOverdue returns when a read of a session may be answered: at once if seven eighths of the TTL are left, and otherwise
+// after a renewal. If the log refuses that, the session's TTL is over already. After an error the reader may retry.
+func (r *renewals) awaitIfOverdue(ctx context.Context, sum state.Summary) error {
+	isRunning := sum.ExpiresUS != 0 && sum.TTLUS != wire.TTLNeverUS
+	if !isRunning || state.TimeLeft(sum.ExpiresUS, r.w.cfg.LogTime()) >= sum.TTLUS-sum.TTLUS/state.RenewalsPerTTL {
+		return nil
+	}
+	pending := r.propose(sum)
+	if err := r.w.Backend().await(ctx, pending.done); err != nil {
+		return err
+	}
+	if pending.err != nil {
+		return errRetry
+	}
+	return nil
+}
+
+// propose proposes a RenewSession, unless another is under way, and returns that renewal. If it fails, a later use proposes
+// another.
+func (r *renewals) propose(sum state.Summary) *renewal {
+	key, next := renewalKey{sum.ID, sum.FirstEpoch}, &renewal{done: make(chan struct{})}
+	if other, isPending := r.pending.LoadOrStore(key, next); isPending {
+		return other.(*renewal)
 	}
 	renew := &wire.RenewSession{Session: sum.ID, FirstEpoch: sum.FirstEpoch, TtlUs: r.w.app.TypeOf(sum.ID).TTLUS()}
-	r.w.propose([]*wire.Command{{Kind: &wire.Command_RenewSession{RenewSession: renew}}}, func([]*wire.Result, error) {
-		r.w.cfg.Clock.AfterFunc(renewalPause, func() { r.pending.Delete(sum.ID) })
+	r.w.propose([]*wire.Command{{Kind: &wire.Command_RenewSession{RenewSession: renew}}}, func(_ []*wire.Result, err error) {
+		next.err = err
+		r.w.cfg.Clock.AfterFunc(renewalPause, func() { r.pending.Delete(key) })
+		close(next.done)
 	})
+	return next
 }
 
 // renewForListeners keeps a session that has listeners from expiring. The worker's sweep calls it at least once a

@@ -93,6 +93,8 @@ type Session struct {
 	Change uint64
 	// ExpiresUS is the log time at which the TTL ends. Invariant: it is 0 exactly while IsInUse is true (S8).
 	ExpiresUS uint64
+	// isRenewed is set if ExpiresUS includes the part of a TTL that RenewTTL adds.
+	isRenewed bool
 	// spansRestore is set if ExpiresUS already includes the jump of log time that has followed a restore; see ExpiryOf.
 	spansRestore bool
 	// roused is set if a message has arrived while the session sleeps, so that the leader must give it an owner (D6).
@@ -167,7 +169,7 @@ func (s *Session) code(c *table.Coder) {
 	table.Number(c, &s.StateVersion)
 	c.Bool(&s.Shared)
 	c.Bool(&s.Closing)
-	c.Flags(&s.roused, &s.spansRestore, &s.IsNew)
+	c.Flags(&s.roused, &s.spansRestore, &s.IsNew, &s.isRenewed)
 	table.List(c, &s.Windows, (*Window).code)
 	table.List(c, &s.Attachments, func(a *Attachment, c *table.Coder) {
 		c.Uint(&a.Number)
@@ -275,9 +277,33 @@ func (s *Session) IsInUse() bool {
 // Expires reports whether the session is going to expire: its TTL is running, and is not infinite.
 func (s *Session) Expires() bool { return s.ExpiresUS != 0 && s.TTLUS != wire.TTLNeverUS }
 
+// RenewalsPerTTL bounds how often readers renew a session within one TTL, because each renewal grants this part of the TTL
+// more. A crash may cost a reader the same part.
+const RenewalsPerTTL = 8
+
+// ExtendTTL restarts a running TTL at log time fromUS, unless it ends later already.
+func (s *Session) ExtendTTL(fromUS uint64) {
+	s.ExpiresUS = max(s.ExpiresUS, SaturatingAdd(fromUS, s.lifeUS()))
+}
+
+// RenewTTL is ExtendTTL for a reader. Until the next ResetTTL, the session lives a part of its TTL longer.
+func (s *Session) RenewTTL(fromUS uint64) {
+	s.isRenewed = true
+	s.ExtendTTL(fromUS)
+}
+
+// lifeUS returns the time from the session's last recorded use to ExpiresUS.
+func (s *Session) lifeUS() uint64 {
+	if s.isRenewed {
+		return SaturatingAdd(s.TTLUS, s.TTLUS/RenewalsPerTTL)
+	}
+	return s.TTLUS
+}
+
 // ResetTTL starts the TTL at log time fromUS, or stops it if the session is in use (S8).
 func (s *Session) ResetTTL(fromUS uint64) {
 	s.ExpiresUS = 0
+	s.isRenewed = false
 	if !s.IsInUse() {
 		s.ExpiresUS = SaturatingAdd(fromUS, s.TTLUS)
 	}
@@ -365,19 +391,19 @@ func (r *Reader) ExpiryOf(s *Session) uint64 {
 	case j == nil:
 	case s.spansRestore:
 		jumps = jumps[1:]
-	case TimeLeft(s.ExpiresUS, s.TTLUS) <= j.RestoredUs && j.RestoredUs < s.ExpiresUS:
+	case TimeLeft(s.ExpiresUS, s.lifeUS()) <= j.RestoredUs && j.RestoredUs < s.ExpiresUS:
 		return SaturatingAdd(s.ExpiresUS, j.ToUs-j.FromUs)
 	}
-	if s.ExpiresUS < s.TTLUS { // the TTL does not run, or it began in another cell before this log did
+	if s.ExpiresUS < s.lifeUS() { // the TTL does not run, or it began in another cell before this log did
 		return s.ExpiresUS
 	}
-	start := s.ExpiresUS - s.TTLUS
+	start := s.ExpiresUS - s.lifeUS()
 	for _, j := range jumps {
 		if j.GetSinceUs() < start && start < j.GetToUs() {
 			start = j.GetToUs() + max(start, j.GetFromUs()) - j.GetFromUs() // keeps the clients' time to reconnect
 		}
 	}
-	return max(s.ExpiresUS, SaturatingAdd(start, s.TTLUS))
+	return max(s.ExpiresUS, SaturatingAdd(start, s.lifeUS()))
 }
 
 // jumpAfterRestore returns the jump of log time that has followed a restore, or nil. A restore forgets the earlier
