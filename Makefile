@@ -79,8 +79,9 @@ PACKAGES_AT_ONCE ?= 3
 # The packages that serve a client's requests. make race-others has the other packages with goroutines.
 CONCURRENT = ./worker ./internal/client ./rpcnet ./gateway/web ./internal/env/gopool
 
-# Packages whose tests start nodes. make test neither runs nor links them.
-NODE_PACKAGES = ./server ./cluster ./cli ./backend ./examples/agent ./examples/logins ./gateway/httpapi ./test/backup ./test/bench/scenario ./test/damage ./test/deploy ./test/disk ./test/erasure ./test/install ./test/matrix ./test/lines ./test/paths ./test/sim ./test/traces ./test/tutorials ./test/upgrade
+# Packages whose tests start nodes. Of these, make test runs only QUICK_CLUSTER_TESTS.
+NODE_PACKAGES = ./server ./cluster ./cli ./test/application ./backend ./examples/agent ./examples/logins ./gateway/httpapi ./test/backup ./test/bench/scenario ./test/damage ./test/deploy ./test/disk ./test/erasure ./test/install ./test/matrix ./test/lines ./test/paths ./test/sim ./test/traces ./test/tutorials ./test/upgrade
+QUICK_CLUSTER_TESTS = ^Test(ThreeNodesFormOneCluster|ProposeFromEveryNode|LeaderKilledMidLoad|RestartOfAllWithData)$$
 
 MODULE = github.com/baton-cluster/baton
 TESTED = $(patsubst $(MODULE)%,.%,$(shell $(GO) list -f '{{if or .TestGoFiles .XTestGoFiles}}{{.ImportPath}}{{end}}' ./...))
@@ -91,6 +92,7 @@ test test-all race check-computing: export RAPID_SEED = 1
 .PHONY: test
 test: ## while you work: the quick Go tests; two minutes
 	@GOGC=400 $(GOTEST) -short ./store $(filter-out $(NODE_PACKAGES),$(TESTED))
+	@$(GOTEST) -short -run '$(QUICK_CLUSTER_TESTS)' ./cluster
 
 .PHONY: test-all
 test-all: GOTEST += -p $(PACKAGES_AT_ONCE)

@@ -3,17 +3,16 @@
 //
 //   make test-chat
 import assert from 'node:assert/strict'
-import { spawn } from 'node:child_process'
 import { randomBytes } from 'node:crypto'
 import { once } from 'node:events'
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { createServer } from 'node:http'
 import { tmpdir } from 'node:os'
-import { createInterface } from 'node:readline'
 import { json } from 'node:stream/consumers'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { crc32, deflateSync } from 'node:zlib'
 import { launch } from './clients.mjs'
+import { startDev } from '../../sdk/typescript/test/start-dev.js'
 
 const here = path => new URL(path, import.meta.url).pathname
 const width = 1000
@@ -71,18 +70,11 @@ const model = createServer(async (request, response) => {
 })
 await once(model.listen(0, '127.0.0.1'), 'listening')
 
-const dev = spawn(
-  here('../../bin/baton'),
-  ['dev', '--json', '--port', '0', '--', process.execPath, '--import', 'tsx', here('chat-files-app.mjs')],
-  {
-    cwd: here('../../examples/chat'),
-    env: { ...process.env, MODEL_URL: `http://127.0.0.1:${model.address().port}` },
-    stdio: ['ignore', 'pipe', 'pipe'],
-  },
-)
-const log = []
-createInterface(dev.stderr).on('line', line => log.push(line))
-const cluster = JSON.parse((await once(createInterface(dev.stdout), 'line'))[0])
+const dev = await startDev(['--port', '0', '--', process.execPath, '--import', 'tsx', here('chat-files-app.mjs')], {
+  cwd: here('../../examples/chat'),
+  env: { MODEL_URL: `http://127.0.0.1:${model.address().port}` },
+})
+const { cluster, log } = dev
 const folder = mkdtempSync(`${tmpdir()}/baton-chat-`)
 
 /** Waits until a tab has a status, these texts, and both images. Queued messages are in parentheses. */
@@ -158,7 +150,6 @@ try {
 } finally {
   await browser?.close()
   model.close().closeAllConnections()
-  dev.kill()
-  await once(dev, 'exit')
+  await dev.stop()
   rmSync(folder, { recursive: true })
 }

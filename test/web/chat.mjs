@@ -3,19 +3,18 @@
 //
 //   make test-chat
 import assert from 'node:assert/strict'
-import { execFileSync, spawn } from 'node:child_process'
+import { execFileSync } from 'node:child_process'
 import { once } from 'node:events'
 import { createServer } from 'node:http'
-import { createInterface } from 'node:readline'
 import { Readable } from 'node:stream'
 import { json } from 'node:stream/consumers'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { script, standIn } from '../../examples/chat/stand-in.ts'
 import { launch } from './clients.mjs'
+import { bin as baton, startDev } from '../../sdk/typescript/test/start-dev.js'
 
 const here = path => new URL(path, import.meta.url).pathname
-const baton = here('../../bin/baton'),
-  turns = Number(process.env.TURNS ?? 200),
+const turns = Number(process.env.TURNS ?? 200),
   id = 'chat:ada:first'
 const resultLength = 2000 * 102 + 1 // of 2,000 lines as JSON
 
@@ -35,18 +34,11 @@ const modelAddress = await listen(model),
   metrics = await listen(spare)
 await once(spare.close(), 'close')
 
-const dev = spawn(
-  baton,
-  ['dev', '--json', '--port', '0', '--http', metrics, '--', process.execPath, '--import', 'tsx', 'main.ts'],
-  {
-    cwd: here('../../examples/chat'),
-    env: { ...process.env, OPENAI_BASE_URL: `http://${modelAddress}/v1` },
-    stdio: ['ignore', 'pipe', 'pipe'],
-  },
-)
-const log = []
-createInterface(dev.stderr).on('line', line => log.push(line))
-const cluster = JSON.parse((await once(createInterface(dev.stdout), 'line'))[0])
+const dev = await startDev(['--port', '0', '--http', metrics, '--', process.execPath, '--import', 'tsx', 'main.ts'], {
+  cwd: here('../../examples/chat'),
+  env: { OPENAI_BASE_URL: `http://${modelAddress}/v1` },
+})
+const { cluster, log } = dev
 const operate = async path => assert.ok((await fetch(new URL(path, cluster.page), { method: 'POST' })).ok, path)
 const owner = async () => (await (await fetch(new URL('cluster', cluster.page))).json()).sessions[id]
 const runsOf = tool => log.flatMap(line => new RegExp(`${tool} runs for (\\S+)`).exec(line)?.[1] ?? [])
@@ -206,6 +198,5 @@ try {
 } finally {
   await browser?.close()
   model.close().closeAllConnections()
-  dev.kill()
-  await once(dev, 'exit')
+  await dev.stop()
 }

@@ -2,18 +2,16 @@
 //
 //   make test-game
 import assert from 'node:assert/strict'
-import { execFileSync, spawn } from 'node:child_process'
-import { once } from 'node:events'
+import { execFileSync } from 'node:child_process'
 import { cpSync, mkdtempSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { createInterface } from 'node:readline'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { launch } from './clients.mjs'
+import { bin as baton, startDev } from '../../sdk/typescript/test/start-dev.js'
 
 const here = path => new URL(path, import.meta.url).pathname
-const baton = here('../../bin/baton'),
-  names = ['ada', 'bob', 'eve', 'max']
+const names = ['ada', 'bob', 'eve', 'max']
 
 // A deploy changes a file, so the game runs from a copy.
 const dir = mkdtempSync(join(tmpdir(), 'baton-game-'))
@@ -22,16 +20,14 @@ symlinkSync(here('../../examples/game/node_modules'), join(dir, 'node_modules'))
 const main = readFileSync(join(dir, 'main.ts'), 'utf8') + "console.error('app', process.pid)\n"
 writeFileSync(join(dir, 'main.ts'), main)
 
-const dev = spawn(baton, ['dev', '--json', '--', process.execPath, '--import', 'tsx', 'main.ts'], {
+const apps = []
+const dev = await startDev(['--', process.execPath, '--import', 'tsx', 'main.ts'], {
   cwd: dir,
-  stdio: ['ignore', 'pipe', 'pipe'],
+  onLog(line) {
+    if (/\bapp \d+$/.test(line)) apps.push(Number(line.split(' ').at(-1)))
+  },
 })
-const log = [],
-  apps = []
-createInterface(dev.stderr).on('line', line => {
-  if (log.push(line) && /\bapp \d+$/.test(line)) apps.push(Number(line.split(' ').at(-1)))
-})
-const cluster = JSON.parse((await once(createInterface(dev.stdout), 'line'))[0])
+const { cluster, log } = dev
 const operate = (...args) =>
   execFileSync(baton, [...args, '--pki', cluster.pki, '--addr', cluster.nodes.map(n => n.mgmt_addr).join()], {
     stdio: 'pipe',
@@ -181,7 +177,6 @@ try {
   process.exitCode = 1
 } finally {
   await browser?.close()
-  dev.kill()
-  await once(dev, 'exit')
+  await dev.stop()
   rmSync(dir, { recursive: true })
 }

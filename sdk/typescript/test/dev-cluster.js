@@ -1,16 +1,14 @@
 // Real nodes with an app, and faults for them. BATON_BIN replaces bin/baton.
 import assert from 'node:assert/strict'
-import { execFile, spawn } from 'node:child_process'
-import { once } from 'node:events'
-import { createInterface } from 'node:readline'
+import { execFile } from 'node:child_process'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { fileURLToPath } from 'node:url'
 import { promisify } from 'node:util'
 import { backEnd } from 'baton-sdk/backend'
 import { connect } from 'baton-sdk/client'
+import { bin, startDev } from './start-dev.js'
 
 export const pathOf = name => fileURLToPath(new URL(name, import.meta.url))
-const bin = process.env.BATON_BIN ?? pathOf('../../../bin/baton')
 /** Bounds a hang. The longest wait is for a client's minute of absence. */
 export const timeoutMs = 120_000
 
@@ -29,19 +27,12 @@ export class DevCluster {
   /** `app` is the app's command, which runs in this folder. The cluster ends with the test. */
   static async start(t, app, ...flags) {
     const cluster = new this()
-    const command = ['dev', '--json', '--port', '0', ...flags, '--', ...app]
-    const child = spawn(bin, command, { cwd: pathOf('.'), stdio: ['ignore', 'pipe', 'ignore'] })
-    const exited = once(child, 'close')
+    const dev = await startDev(['--port', '0', ...flags, '--', ...app], { cwd: pathOf('.') })
     t.after(async () => {
       await Promise.allSettled(cluster.#clients.map(client => client.logOut()))
-      child.kill()
-      await exited
+      await dev.stop()
     })
-    const [line] = await Promise.race([
-      once(createInterface(child.stdout), 'line'),
-      exited.then(() => assert.fail('baton dev has exited')),
-    ])
-    cluster.dev = JSON.parse(line)
+    cluster.dev = dev.cluster
     await cluster.awaitApps()
     return cluster
   }

@@ -1,9 +1,8 @@
 // Random histories of games with memory on three nodes: no call is ever lost, and no tick unless an app is killed or a handler
 // fails after it has changed the memory. BATON_SEED chooses the history, and BATON_DECKS its length. BATON_BIN replaces bin/baton.
 import assert from 'node:assert/strict'
-import { execFile, fork, spawn } from 'node:child_process'
+import { execFile, fork } from 'node:child_process'
 import { once } from 'node:events'
-import { createInterface } from 'node:readline'
 import { test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { fileURLToPath } from 'node:url'
@@ -11,8 +10,8 @@ import { promisify } from 'node:util'
 import { backEnd as connectBackEnd } from 'baton-sdk/backend'
 import { connect } from 'baton-sdk/client'
 import { GameModel } from './memory-model.js'
+import { bin, startDev } from './start-dev.js'
 
-const bin = process.env.BATON_BIN ?? fileURLToPath(new URL('../../../bin/baton', import.meta.url))
 const isLong = Boolean(process.env.BATON_SLOW)
 const seed = Number(process.env.BATON_SEED ?? (isLong ? Date.now() % 1e9 : 1))
 const decks = Number(process.env.BATON_DECKS ?? (isLong ? 40 : 2))
@@ -40,14 +39,11 @@ class Cluster {
   log = []
   moves = 0
   #children = []
+  #nodes
 
   async start() {
-    const dev = this.#track(spawn(bin, ['dev', '--json', '--port', '0'], { stdio: ['ignore', 'pipe', 'ignore'] }))
-    const [line] = await Promise.race([
-      once(createInterface(dev.stdout), 'line'),
-      dev.exited.then(() => assert.fail('baton dev has exited')),
-    ])
-    this.dev = JSON.parse(line)
+    this.#nodes = await startDev(['--port', '0'])
+    this.dev = this.#nodes.cluster
     this.token = await this.baton('token', 'create', 'games', '--role', 'app')
     this.apps = await Promise.all([0, 1].map(version => this.startApp(version)))
   }
@@ -55,9 +51,10 @@ class Cluster {
   async stop() {
     await Promise.allSettled(this.games.map(game => game.leaveAll()))
     for (const child of this.#children.reverse()) {
-      child.kill(child.spawnfile === bin ? 'SIGTERM' : 'SIGKILL')
+      child.kill('SIGKILL')
       await child.exited
     }
+    await this.#nodes?.stop()
   }
 
   async baton(...args) {

@@ -1,36 +1,24 @@
 // Real nodes follow the same scenarios as the test kits; see sdk/testdata/README.md. BATON_BIN replaces bin/baton.
-import { execFile, spawn } from 'node:child_process'
-import { once } from 'node:events'
-import { createInterface } from 'node:readline'
+import { execFile } from 'node:child_process'
 import { test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { fileURLToPath } from 'node:url'
 import { promisify } from 'node:util'
 import { serve } from 'baton-sdk'
 import { backEnd as connectBackEnd } from 'baton-sdk/backend'
 import { connect } from 'baton-sdk/client'
 import { types } from './scenario-app.js'
 import { runSteps, scenarios } from './scenario-steps.js'
-
-const bin = process.env.BATON_BIN ?? fileURLToPath(new URL('../../../bin/baton', import.meta.url))
+import { bin, startDev } from './start-dev.js'
 
 /** Starts `baton dev` and the app. They end with the test. */
 async function startCluster(t) {
-  const dev = spawn(bin, ['dev', '--json', '--port', '0'], { stdio: ['ignore', 'pipe', 'ignore'] }),
-    exited = once(dev, 'close')
+  const dev = await startDev(['--port', '0'])
   let app
   t.after(async () => {
     await app?.close()
-    dev.kill()
-    await exited
+    await dev.stop()
   })
-  const [line] = await Promise.race([
-    once(createInterface(dev.stdout), 'line'),
-    exited.then(() => {
-      throw new Error('baton dev has exited')
-    }),
-  ])
-  const { urls, page, pki, nodes } = JSON.parse(line)
+  const { urls, page, pki, nodes } = dev.cluster
   const baton = async (...args) =>
     (await promisify(execFile)(bin, [...args, '--addr', nodes[0].mgmt_addr, '--pki', pki])).stdout.trim()
   const token = await baton('token', 'create', 'scenarios', '--role', 'app')

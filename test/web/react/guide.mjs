@@ -2,16 +2,14 @@
 //
 //   make test-react
 import assert from 'node:assert/strict'
-import { spawn } from 'node:child_process'
-import { once } from 'node:events'
 import { cpSync, mkdirSync, mkdtempSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { createInterface } from 'node:readline'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { buildSync } from 'esbuild'
 import { backEnd as connectBackEnd } from '../../../sdk/typescript/dist/backend.js'
 import { launch } from '../clients.mjs'
+import { startDev } from '../../../sdk/typescript/test/start-dev.js'
 
 const here = path => new URL(path, import.meta.url).pathname
 const sdk = here('../../../sdk/typescript'),
@@ -174,29 +172,17 @@ async function test(browser, urls) {
 }
 
 writeProject()
-const dev = spawn(
-  process.env.BATON_BIN ?? here('../../../bin/baton'),
-  ['dev', '--json', '--', process.execPath, 'app.mjs'],
-  { cwd: dir, stdio: ['ignore', 'pipe', 'pipe'] },
-)
-const log = [],
-  exited = once(dev, 'exit')
-createInterface(dev.stderr).on('line', line => log.push(line))
+const { cluster, log, stop } = await startDev(['--', process.execPath, 'app.mjs'], { cwd: dir })
 let browser
 try {
-  const [line] = await Promise.race([
-    once(createInterface(dev.stdout), 'line'),
-    exited.then(() => assert.fail('baton dev has exited')),
-  ])
   browser = await launch('chromium')
-  await test(browser, JSON.parse(line).urls)
+  await test(browser, cluster.urls)
   console.log('PASS')
 } catch (error) {
   console.error(log.slice(-30).join('\n'), '\n', errors, error)
   process.exitCode = 1
 }
 await browser?.close()
-dev.kill()
-await exited
+await stop()
 rmSync(dir, { recursive: true })
 process.exit()

@@ -1,17 +1,15 @@
 // Runs app.js and page.js under baton dev. BATON_BIN replaces bin/baton, and BATON_PORT the first port.
 import assert from 'node:assert/strict'
-import { execFile, execFileSync, spawn } from 'node:child_process'
-import { once } from 'node:events'
+import { execFile, execFileSync } from 'node:child_process'
 import { cpSync, mkdirSync, mkdtempSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { createInterface } from 'node:readline'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { promisify } from 'node:util'
 import { buildSync } from 'esbuild'
+import { bin as baton, startDev } from '../../../sdk/typescript/test/start-dev.js'
 
 const here = path => new URL(path, import.meta.url).pathname
-const baton = process.env.BATON_BIN ?? here('../../../bin/baton')
 
 export async function until(what, isDone) {
   for (const deadline = Date.now() + 120_000; !(await isDone()); await sleep(50))
@@ -42,24 +40,20 @@ class Dev {
   async start() {
     const apps = this.#apps.length,
       port = process.env.BATON_PORT ?? '26400' // the pages must find a restored cluster
-    const args = ['dev', '--json', '--dir', join(this.#dir, 'data'), '--port', port, '--', process.execPath, 'app.js']
-    this.#process = spawn(baton, args, { cwd: join(this.#dir, 'app'), stdio: ['ignore', 'pipe', 'pipe'] })
-    createInterface(this.#process.stderr).on('line', line => {
-      if (this.log.push(line) && /\bapp \d+$/.test(line)) this.#apps.push(Number(line.split(' ').at(-1)))
+    const args = ['--dir', join(this.#dir, 'data'), '--port', port, '--', process.execPath, 'app.js']
+    this.#process = await startDev(args, {
+      cwd: join(this.#dir, 'app'),
+      onLog: line => {
+        this.log.push(line)
+        if (/\bapp \d+$/.test(line)) this.#apps.push(Number(line.split(' ').at(-1)))
+      },
     })
-    createInterface(this.#process.stdout).once('line', line => {
-      this.cluster = JSON.parse(line)
-    })
-    await until(
-      'the app has started',
-      () => (this.#apps.length > apps && this.cluster) || assert.equal(this.#process.exitCode, null),
-    )
+    this.cluster = this.#process.cluster
+    await until('the app has started', () => this.#apps.length > apps)
   }
 
   async stop() {
-    if (this.#process.exitCode !== null) return
-    this.#process.kill()
-    await once(this.#process, 'exit')
+    await this.#process?.stop()
   }
 
   remove() {
