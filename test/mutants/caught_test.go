@@ -2,6 +2,7 @@ package mutants
 
 import (
 	"cmp"
+	"fmt"
 	"os"
 	"strings"
 	"testing"
@@ -46,13 +47,21 @@ func TestCaught(t *testing.T) {
 	if os.Getenv(EnvRun) == "" {
 		t.Skip("tests the checkers for many minutes: make mutants")
 	}
-	r := newRunner(t)
+	r, hasRun := newRunner(t), map[string]bool{}
 	for _, m := range All {
 		if !m.IsSelected() || m.Nemesis != "" {
 			continue
 		}
 		if os.Getenv(envSearchSeeds) != "" && m.Storm == "" {
 			continue
+		}
+		if AreSwitchedOff() {
+			m.StormSeeds = "" // no fault ends the run, so it would take all of them
+			run := fmt.Sprint(checkerOf(m))
+			if hasRun[run] {
+				continue
+			}
+			hasRun[run] = true
 		}
 		t.Run(m.Name, func(t *testing.T) {
 			if m.Package != "lab/demo" { // real nodes run alone
