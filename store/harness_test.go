@@ -28,10 +28,12 @@ type harness struct {
 }
 
 // newHarness has a cluster and three workers, w1 to w3.
-func newHarness(t *testing.T) *harness {
+func newHarness(t *testing.T) *harness { return newHarnessOfLevel(t, wire.FeatureLevel) }
+
+func newHarnessOfLevel(t *testing.T, level uint32) *harness {
 	h := &harness{t: t, s: newTestStore()}
 	h.ok(&wire.Command{Kind: &wire.Command_InitCluster{InitCluster: &wire.InitCluster{
-		ClusterId: []byte("cluster"), RedisBudget: 1 << 30, FeatureLevel: wire.FeatureLevel,
+		ClusterId: []byte("cluster"), RedisBudget: 1 << 30, FeatureLevel: level,
 	}}})
 	h.voters("w1", "w2", "w3")
 	for _, id := range []string{"w1", "w2", "w3"} {

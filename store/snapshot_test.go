@@ -12,8 +12,9 @@ import (
 )
 
 // populated has something in every table and every part of a row.
-func populated(t *testing.T) *harness {
-	h := newHarness(t)
+func populated(t *testing.T) *harness { return populate(newHarness(t)) }
+
+func populate(h *harness) *harness {
 	h.attached()
 	h.ok(with(h.writeCmd("s", "c", 1, 0, put("k", "v"), put("l", "w")), func(c *wire.Command) {
 		c.GetWrite().Pushes = [][]byte{[]byte("p1"), []byte("p2")}
@@ -217,7 +218,7 @@ func checkLoadRefusesDamage(t *testing.T, whole []*wire.SnapshotRecord) {
 // protobuf library, is a change of the format.
 func TestEncodingIsFixed(t *testing.T) {
 	const want = 0x2ff4af0da1dbf99d
-	if got := populated(t).s.Hash(); got != want {
+	if got := populate(newHarnessOfLevel(t, wire.OldestBackupLevel)).s.Hash(); got != want {
 		t.Errorf("the state hash is %#x, want %#x", got, uint64(want))
 	}
 }

@@ -3,6 +3,7 @@ package worker
 import (
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/lab/memlog"
@@ -12,10 +13,14 @@ import (
 func TestQueryWaitsForAnOverdueRenewal(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, _ := newQuietWorld(t)
+		pass := func(d time.Duration) {
+			w.log.pass(d)
+			w.log.Commit(&wire.Command{Kind: &wire.Command_Tick{Tick: &wire.Tick{}}})
+		}
 		heal := w.log.Inject(memlog.Any, func(p *memlog.Proposal) { p.Fail(wire.Code_UNAVAILABLE) })
-		w.log.pass(wire.TTLDefault / 10)
+		pass(wire.TTLDefault / 10)
 		w.expectAtA(wire.Code_OK, "1")
-		w.log.pass(wire.TTLDefault / 10)
+		pass(wire.TTLDefault / 10)
 		w.expectAtA(wire.Code_RETRY)
 
 		heal()

@@ -75,15 +75,15 @@ func testLateCopies(t *testing.T, b client) {
 	} {
 		t.Log(row.name)
 		id := fmt.Sprint("doc:late", i)
-		do := func(request string) {
+		do := func(caller client, request string) {
 			if status := map[string]string{open: "201", create: "200", destroy: "204"}[request]; status != "" {
-				row.caller.expect(status, fmt.Sprintf(request, id), "")
+				caller.expect(status, fmt.Sprintf(request, id), "")
 			}
 		}
 		keyed := row.caller.with("Idempotency-Key", "k")
-		do(row.before)
+		do(row.caller, row.before)
 		keyed.expect(row.answer, fmt.Sprintf(row.request, id), "")
-		do(row.between)
+		do(b, row.between)
 		b.as("unknown").at(1).expect("401 token_unknown", "GET "+id+"/keys/n", "") // the node catches up
 		keyed.at(1).expect(row.again, fmt.Sprintf(row.request, id), "")
 		b.expect(row.counter, "GET "+id+"/keys/n", "")

@@ -47,6 +47,7 @@ type httpCounts struct {
 	Journals     int `json:"journals"`
 	Retries      int `json:"retries"`
 	Repeats      int `json:"repeats"` // responses that were compared with an earlier response to the same key
+	LateCopies   int `json:"late_copies"`
 	Settled      int `json:"settled"` // ids that went through a task and an alarm
 	Events       int `json:"events"`
 	Gaps         int `json:"gaps"`
@@ -114,11 +115,9 @@ func (h *httpLoad) count(update func(*httpCounts)) {
 // run keeps journals under load until ctx ends, and returns when all operations have ended.
 func (h *httpLoad) run(ctx context.Context) {
 	var wg sync.WaitGroup
-	for slot := range journalSlots + quietSlots {
-		runJournal := h.runJournal
-		if slot >= journalSlots {
-			runJournal = h.runQuietJournal
-		}
+	type slots = []func(context.Context, string, *rand.Rand)
+	busy, quiet := slices.Repeat(slots{h.runJournal}, journalSlots), slices.Repeat(slots{h.runQuietJournal}, quietSlots)
+	for slot, runJournal := range slices.Concat(busy, quiet, slots{h.runLateCopies}) {
 		wg.Go(func() {
 			rng := rand.New(rand.NewPCG(h.seed, uint64(2<<20+slot)))
 			for g := 0; ctx.Err() == nil; g++ {

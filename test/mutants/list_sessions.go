@@ -161,7 +161,7 @@ var sessionMutants = []Mutant{
 		Fault:     "log time follows a single wall clock",
 		Package:   "test/sim",
 		Test:      "TestOneWrongClockExpiresNothing",
-		Complaint: `the session exists: false`,
+		Complaint: `TotalUS:[1-9]\d*}; the session exists`,
 		Edits: []Edit{
 			{"cluster/timekeeper.go", "findAgreement(offsets, len(voters)/2+1)", "findAgreement(offsets, 1)"},
 		},
@@ -189,6 +189,16 @@ var sessionMutants = []Mutant{
 		Complaint: `^(idempotency|duplicated): `,
 		Edits: []Edit{
 			{"worker/node_external.go", "\t\tfrom.Record = x.keyed\n", ""},
+		},
+	},
+	{
+		Name:      "refusal-binds-no-key",
+		Invariant: "R5",
+		Fault:     "a request that has found no session runs when a copy arrives later",
+		Nemesis:   "drain",
+		Complaint: `^late copy: `,
+		Edits: []Edit{
+			{"store/idempotency.go", "\t\ttx.RecordReply(id, firstEpoch, key, refusal, isOverdraft)\n", ""},
 		},
 	},
 	{
