@@ -76,9 +76,6 @@ LONGEST = ./server ./cluster ./cli ./store
 # Tests with real nodes wait for much of their time, so it takes three packages to keep two processors busy.
 PACKAGES_AT_ONCE ?= 3
 
-# The packages that serve a client's requests. make race-others has the other packages with goroutines.
-CONCURRENT = ./worker ./internal/client ./rpcnet ./gateway/web ./internal/env/gopool
-
 # Packages whose tests start nodes. Of these, make test runs only QUICK_CLUSTER_TESTS.
 NODE_PACKAGES = ./server ./cluster ./cli ./test/application ./backend ./examples/agent ./examples/logins ./gateway/httpapi ./test/backup ./test/bench/scenario ./test/damage ./test/deploy ./test/disk ./test/erasure ./test/install ./test/matrix ./test/lines ./test/paths ./test/sim ./test/traces ./test/tutorials ./test/upgrade
 QUICK_CLUSTER_TESTS = ^Test(ThreeNodesFormOneCluster|ProposeFromEveryNode|LeaderKilledMidLoad|RestartOfAllWithData)$$
@@ -102,8 +99,8 @@ test-all: test ## make test, and then the Go packages that start nodes
 
 .PHONY: race
 race: export GORACE = suppressions=$(CURDIR)/test/race.supp
-race: ## the worker, the client and their connections under the race detector
-	BATON_ONE_PASS=1 $(GOTEST) -p $(PACKAGES_AT_ONCE) -short -race $(CONCURRENT)
+race: ## the worker under the race detector
+	BATON_ONE_PASS=1 $(GOTEST) -short -race ./worker
 
 # These suites often leave a processor idle. They run one at a time.
 WAITING = test-python-quick test-sdk check-web test-all race
@@ -142,7 +139,7 @@ RACETEST = $(GOTEST) -timeout 1h -short -race -exec 'env CGO_ENABLED=0'
 .PHONY: race-others
 race-others: export GORACE = suppressions=$(CURDIR)/test/race.supp
 race-others: ## the race detector on the packages that make race leaves out, if they have goroutines, and on both passes of the worker's tests
-	$(RACETEST) $$($(GO) list ./... | grep -vxF "$$($(GO) list $(filter-out ./worker,$(CONCURRENT)) $(CROWDED) ./cluster/lease ./test/mutants)")
+	$(RACETEST) $$($(GO) list ./... | grep -vxF "$$($(GO) list $(CROWDED) ./cluster/lease ./test/mutants)")
 	$(RACETEST) -p 1 -parallel 1 $(CROWDED)
 	cd test/jepsen-lite && $(RACETEST) ./...
 

@@ -8,11 +8,11 @@ test-sdk: build ## the TypeScript SDK, also from its package against three nodes
 
 .PHONY: test-sdk-slow
 test-sdk-slow: export BATON_BIN = $(CURDIR)/bin/baton
-test-sdk-slow: build chat-page ## the examples, the scenarios of the test kits on real nodes, workflows through kills, and random histories of games
+test-sdk-slow: build chat-page ## the examples, the scenarios of the test kits on real nodes, workflows through kills, and random histories of games and pages
 	cd examples/chat && npm test
 	cd examples/game && npm install --prefer-offline --no-fund --no-audit --loglevel=error && npm test
 	cd sdk/typescript && BATON_SLOW=1 node --test --test-concurrency=1 --test-reporter=spec \
-	  test/e2e-scenarios.js test/e2e-workflows.js test/e2e-memory.js
+	  test/e2e-scenarios.js test/e2e-workflows.js test/e2e-memory.js test/page-histories.js
 
 .PHONY: test-sdk-streams
 test-sdk-streams: build sdk ## streams between pages and TypeScript handlers on real nodes, through moves, deploys, kills and a handoff between cells

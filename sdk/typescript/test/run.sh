@@ -8,4 +8,3 @@ npm run --silent minify | cmp -s - ../../gateway/web/jsclient/baton.mjs ||
   { echo 'the client that nodes serve is not the one of sdk/typescript: run make jsclient' >&2; exit 1; }
 npm test
 node --test --test-reporter=spec test/e2e.js
-node --test --test-reporter=spec test/page-histories.js
