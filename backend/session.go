@@ -74,8 +74,8 @@ func (s Session) Open(ctx context.Context, o OpenOptions) error {
 	return err
 }
 
-// Destroy closes the session and deletes its state. The token needs the permission close. A retry never closes a later
-// session of the same id.
+// Destroy closes the session and deletes its state. The token needs the permission close. It closes at most one
+// session, and none after it has succeeded.
 func (s Session) Destroy(ctx context.Context) error {
 	_, err := s.write(ctx, http.MethodDelete, "", nil)
 	return err

@@ -83,6 +83,18 @@ func TestSweepErasesEndedSessions(t *testing.T) {
 	}
 }
 
+func TestErasedRefusalStaysARefusal(t *testing.T) {
+	h := newHarness(t)
+	call := &wire.NodeCall{Key: "k", Caller: &wire.ExternalCaller{Backend: true}}
+	refusal := &wire.RecordRefusal{Session: "s", Key: wire.NewKeyedCall("s", call), Code: wire.Code_UNKNOWN_METHOD, Message: "a text"}
+	h.ok(commandOf(refusal))
+	h.tick(10 * second)
+	h.erase(0)
+	if got := h.duplicate(commandOf(refusal)).Reply; got.Code != refusal.Code || h.holds(refusal.Message) {
+		t.Errorf("the retry got %v", got)
+	}
+}
+
 // TestSweepErasesOldRepliesToNodes: a reply that a node never acknowledges goes with its idempotency record. A client's
 // reply stays, because the client may return.
 func TestSweepErasesOldRepliesToNodes(t *testing.T) {

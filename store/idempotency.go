@@ -69,5 +69,8 @@ func openOnce(tx *state.Tx, c *wire.OpenSession, res *wire.Result) wire.Code {
 	if code == wire.Code_OK || code == wire.Code_SESSION_EXISTS || code == wire.Code_QUOTA_EXCEEDED {
 		tx.RecordReply(id, 0, key, &wire.Reply{Code: code}, false)
 	}
+	if call := c.GetKeys().GetCall(); call != nil && code == wire.Code_QUOTA_EXCEEDED { // that is the call's answer too
+		tx.RecordReply(id, 0, call, &wire.Reply{Code: code}, false)
+	}
 	return code
 }

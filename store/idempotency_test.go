@@ -186,3 +186,20 @@ func TestExternalCallRestartsTTL(t *testing.T) {
 		t.Errorf("the TTL ends at %d, then at %d, then at %d", opened, unchanged, renewed)
 	}
 }
+
+// R5: the refusal of the Open that a user's call needs is the answer to that call.
+func TestCallOfARefusedOpenNeverRuns(t *testing.T) {
+	h := newHarness(t)
+	h.ok(commandOf(&wire.SetLimits{IdentityQuota: &wire.Quota{Sessions: 1}}))
+	ada := &wire.ExternalCaller{Credential: "ada", SecretHash: []byte("login")}
+	call := wire.NewKeyedCall("s", &wire.NodeCall{Caller: ada, Key: "k"})
+	open := func(id string, keys *wire.OpenKeys) *wire.Command {
+		return with(h.openCmd(id, "w1"), func(c *wire.Command) { c.GetOpen().Identity, c.GetOpen().Keys = "ada", keys })
+	}
+	h.ok(open("other", nil))
+	if res := h.do(open("s", &wire.OpenKeys{Own: wire.NewKeyedOpen("s", ada, "k"), Call: call})); res.Code != wire.Code_QUOTA_EXCEEDED {
+		t.Fatal(res)
+	}
+	h.open("s", "w1")
+	h.duplicate(with(h.nodeCallCmd("s"), func(c *wire.Command) { c.GetWrite().GetNode().Record = call }))
+}

@@ -79,6 +79,9 @@ func (w *twin) openOnce(c *wire.OpenSession) *wire.Result {
 	case wire.Code_OK, wire.Code_SESSION_EXISTS, wire.Code_QUOTA_EXCEEDED:
 		w.record(c.Session, k, res.Code, false)
 	}
+	if res.Code == wire.Code_QUOTA_EXCEEDED {
+		w.record(c.Session, c.Keys.Call, res.Code, false)
+	}
 	return res
 }
 

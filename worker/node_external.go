@@ -109,7 +109,7 @@ func (b *batch) prepareExternalCall(r *request) {
 	}
 	if refusal := b.joinRefusalOf(r); r.outcome == nil && refusal != nil {
 		r.outcome = &wire.Reply{Seq: r.seq, Code: refusal.Code, Message: refusal.Message}
-		x.isNew = false // a repeat may find a free seat
+		x.isNew = false // the refusal may be retryable
 	}
 }
 

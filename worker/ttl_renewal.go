@@ -34,7 +34,8 @@ type renewals struct {
 // renewal is a RenewSession that is under way, or has just ended.
 type renewal struct {
 	done chan struct{}
-	err  error // of the proposal; it is set when done is closed
+	// hasFailed is set before done is closed, if the log has not responded, or the session has left this cell.
+	hasFailed bool
 }
 
 type renewalKey struct {
@@ -77,7 +78,7 @@ func (r *renewals) awaitIfOverdue(ctx context.Context, sum state.Summary) error 
 	if err := r.w.Backend().await(ctx, pending.done); err != nil {
 		return err
 	}
-	if pending.err != nil {
+	if pending.hasFailed {
 		return errRetry
 	}
 	return nil
@@ -91,8 +92,8 @@ func (r *renewals) propose(sum state.Summary) *renewal {
 		return other.(*renewal)
 	}
 	renew := &wire.RenewSession{Session: sum.ID, FirstEpoch: sum.FirstEpoch, TtlUs: r.w.app.TypeOf(sum.ID).TTLUS()}
-	r.w.propose([]*wire.Command{{Kind: &wire.Command_RenewSession{RenewSession: renew}}}, func(_ []*wire.Result, err error) {
-		next.err = err
+	r.w.propose([]*wire.Command{{Kind: &wire.Command_RenewSession{RenewSession: renew}}}, func(res []*wire.Result, err error) {
+		next.hasFailed = err != nil || res[0].GetCode() == wire.Code_OTHER_CELL
 		r.w.cfg.Clock.AfterFunc(renewalPause, func() { r.pending.Delete(key) })
 		close(next.done)
 	})

@@ -218,7 +218,7 @@ func (t *Tracker) ReceivePing(p Ping) Pong {
 	if p.Doubts {
 		t.doubts[p.From] = t.pings[p.From]
 	}
-	if p.Replace != "" {
+	if p.Replace != "" && p.Replace != t.self {
 		t.recordReplacement(p.Replace)
 	}
 	pong := Pong{

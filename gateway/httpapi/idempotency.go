@@ -5,7 +5,6 @@ import (
 
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/worker"
-	"github.com/baton-cluster/baton/worker/handler"
 )
 
 // A client repeats a silent request at another node, and the first copy may arrive long after the second has its answer. So
@@ -17,17 +16,20 @@ func (q *request) keyOfCall(caller *wire.ExternalCaller, method string, payload 
 }
 
 // isFinalRefusal reports whether err tells a caller that its request has had no effect, and that a retry is of no use.
-// After the status 401, a caller may retry with new credentials.
+// A caller without access may retry with new credentials, as the SDKs do.
 func isFinalRefusal(err error) bool {
 	code := wire.CodeOf(err)
-	return err != nil && !isTemporary(code) && code != wire.Code_INTERNAL && statusOf(code) != http.StatusUnauthorized
+	lacksAccess := statusOf(code) == http.StatusUnauthorized || statusOf(code) == http.StatusForbidden
+	return err != nil && !isTemporary(code) && code != wire.Code_INTERNAL && !lacksAccess
 }
 
 // recordRefusal completes and commits record, and returns the request's outcome. That is refusal, unless another copy of
 // the request has come first. If nothing can be recorded, the error is retryable.
 func (x *exchange) recordRefusal(record *wire.RecordRefusal, refusal error) (reply []byte, err error) {
 	record.Session = x.session
-	record.FirstEpoch = x.who.grant.GetFirstEpoch()
+	if !record.IsClose { // the key of a close applies to all sessions with the id
+		record.FirstEpoch = x.who.grant.GetFirstEpoch()
+	}
 	record.Code = wire.CodeOf(refusal)
 	cmd := &wire.Command{Kind: &wire.Command_RecordRefusal{RecordRefusal: record}}
 	var res *wire.Result
@@ -39,7 +41,7 @@ func (x *exchange) recordRefusal(record *wire.RecordRefusal, refusal error) (rep
 	case err != nil:
 		return nil, err
 	case code == wire.Code_IDEMPOTENCY_KEY_REUSED:
-		return nil, wire.Errorf(code, "%s", handler.RefusalMessage(code))
+		return nil, wire.Errorf(code, "the idempotency key was used with another method or input: use a new key for each call")
 	case code != wire.Code_OK:
 		return nil, wire.Errorf(code, "the request is refused with %s, but that cannot be recorded at present: retry", record.Code.Label())
 	case !res.GetDuplicate():

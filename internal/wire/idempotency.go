@@ -54,17 +54,16 @@ func NewKeyedCall(session string, c *NodeCall) *KeyedCall {
 // NewKeyedClose returns the hashes of a close that has an idempotency key. Closes have their own keys and their own
 // share, so that calls cannot keep a session from being closed.
 func NewKeyedClose(session string, caller *ExternalCaller, key string) *KeyedCall {
-	k := NewKeyedCall(session, &NodeCall{Caller: caller, Key: "\x00" + key}) // no key contains a zero byte
+	k := NewKeyedCall(session, &NodeCall{Caller: caller, Key: "close\x00" + key}) // no key contains a zero byte
 	return &KeyedCall{KeyHigh: k.KeyHigh, KeyLow: k.KeyLow, Share: ShareOfCloses(k.Share)}
 }
 
-// ShareOfCloses returns the share for the closes of the caller that has the given share. For an API token, it also maps
-// the result back.
-func ShareOfCloses(share uint64) uint64 { return ^share | shareOfBackend }
+// ShareOfCloses returns the share for the closes of the caller that has the given share. It is its own inverse.
+func ShareOfCloses(share uint64) uint64 { return share ^ 1<<63 }
 
 // NewKeyedOpen returns the hashes of an open that has an idempotency key. Opens have their own keys.
 func NewKeyedOpen(session string, caller *ExternalCaller, key string) *KeyedCall {
-	k := NewKeyedCall(session, &NodeCall{Caller: caller, Key: "\x00\x00" + key})
+	k := NewKeyedCall(session, &NodeCall{Caller: caller, Key: "open\x00" + key})
 	return &KeyedCall{KeyHigh: k.KeyHigh, KeyLow: k.KeyLow, Share: k.Share}
 }
 

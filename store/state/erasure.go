@@ -69,7 +69,11 @@ func (tx *Tx) EraseRecords(from table.Key, cutoffUS uint64) (next table.Key) {
 		case tx.Cells().hasGivenAway(wire.SlotOf(v.Session)):
 			// The whole record goes: if the slot returns, an empty record would win over the other cell's copy.
 			Records.Delete(tx, v)
-		case tx.hasEnded(v.Session, v.FirstEpoch):
+		case !tx.hasEnded(v.Session, v.FirstEpoch):
+		case v.Code != wire.Code_OK: // the request has had no effect, and a repeat must still learn that
+			v.Message, v.Payload = "", nil
+			Records.Put(tx, v)
+		default:
 			v.Code, v.Message, v.Payload = wire.Code_SESSION_CLOSED, MessageErased, nil
 			Records.Put(tx, v)
 		}

@@ -23,7 +23,7 @@ const (
 
 	// MessageEarlierSession is the error message for a web page's call whose idempotency key was already used in an
 	// earlier session with the same id and secret.
-	MessageEarlierSession = "the call ran in an earlier session with this id: use a new idempotency key for a new call"
+	MessageEarlierSession = "the call was answered before this session was opened: use a new idempotency key for a new call"
 )
 
 // Record is the outcome of a call, an open or a close that had an idempotency key.

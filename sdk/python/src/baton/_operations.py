@@ -154,7 +154,7 @@ class SessionOperations:
         self.headers: dict[str, str] = {}
 
     def destroy(self, *, timeout: float | None = None) -> Operation[None]:
-        """Deletes the session, and succeeds if there is none. Its retries never delete a later session with the same id.
+        """Deletes the session, and succeeds if there is none. It deletes at most one session, and none after a success.
 
         If the session has a type, a user gets AccessError: call a handler that runs `tx.destroy()`.
         """

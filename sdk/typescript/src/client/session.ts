@@ -318,7 +318,7 @@ export class Session<T extends AnyType = AnyType> {
   }
 
   /**
-   * Deletes the session, and succeeds if there is none. Its retries never delete a later session with the same id. If the
+   * Deletes the session, and succeeds if there is none. It deletes at most one session, and none after a success. If the
    * session has a type, a page gets `permission_denied`: call a handler that runs `tx.destroy()`.
    */
   async destroy(options: RequestOptions = {}): Promise<void> {
