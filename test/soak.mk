@@ -1,8 +1,8 @@
 # The parts of make soak and make extended. Both need Node.js, Python and curl. NAME.needs lists what else a part
 # cannot install; see test/parts.sh.
 
-SOAK := mutants mutants-jepsen search mutants-sdk matrix explore sim-rows
-SOAK += test-disk test-upgrade test-paths test-redis
+SOAK := test-paths test-upgrade mutants mutants-jepsen search mutants-sdk
+SOAK += matrix explore sim-rows test-disk test-redis
 
 # These repeat the tests of make check at full length.
 EXTENDED := test-long race-others sim-scenes sim-tables fuzz-all

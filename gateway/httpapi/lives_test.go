@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/base64"
 	"fmt"
+	"slices"
 	"testing"
 )
 
@@ -74,7 +75,10 @@ func testLateCopies(t *testing.T, b client) {
 		{"an unknown method", b, open, "POST %s/calls/new?open", destroy, "404 unknown_method", "404 unknown_method", "404 session_closed"},
 	} {
 		t.Log(row.name)
-		id := fmt.Sprint("doc:late", i)
+		id := fmt.Sprint("late", i)
+		if slices.Contains(row.caller.headers, "ada") { // only a type admits logins
+			id = "doc:" + id
+		}
 		do := func(caller client, request string) {
 			if status := map[string]string{open: "201", create: "200", destroy: "204"}[request]; status != "" {
 				caller.expect(status, fmt.Sprintf(request, id), "")
