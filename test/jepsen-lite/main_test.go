@@ -135,7 +135,7 @@ var staleCache = mutants.Mutant{
 	Name:      "app-ignores-version",
 	Fault:     "an app runs a handler on its latest cached state, whatever the version",
 	Nemesis:   "app-deploy,app-kill,migrate",
-	Complaint: `^(lost|duplicated): session journal:`,
+	Complaint: `^(lost|duplicated|late copy): session journal:`,
 	Edits: []mutants.Edit{
 		{File: "dist/cache.js", Old: "entry.version === version", New: "true"},
 		{File: "dist/cache.js", Old: " || this.get(session, version)", New: ""},

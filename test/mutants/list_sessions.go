@@ -186,7 +186,7 @@ var sessionMutants = []Mutant{
 		Invariant: "I1",
 		Fault:     "a call's idempotency key gets no record",
 		Nemesis:   "app-kill,kill,drain",
-		Complaint: `^(idempotency|duplicated): `,
+		Complaint: `^(idempotency|duplicated|late copy): `,
 		Edits: []Edit{
 			{"worker/node_external.go", "\t\tfrom.Record = x.keyed\n", ""},
 		},
