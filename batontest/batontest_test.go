@@ -102,10 +102,13 @@ func TestMoveAndCrash(t *testing.T) {
 }
 
 func TestAlarmsAndExpiry(t *testing.T) {
-	const month = 30 * 24 * time.Hour
+	delay := 30 * 24 * time.Hour
+	if testing.Short() {
+		delay = 24 * time.Hour
+	}
 	var runs []time.Time
 	var expired int
-	app := counter(func(tx *handlers.Tx, _ string) error { return tx.SetAlarm("a", time.Now().Add(month), nil) }, func(mux *handlers.Mux) {
+	app := counter(func(tx *handlers.Tx, _ string) error { return tx.SetAlarm("a", time.Now().Add(delay), nil) }, func(mux *handlers.Mux) {
 		mux.OnAlarm(func(tx *handlers.Tx, _ string, _ []byte) error {
 			if runs = append(runs, time.Now()); len(runs) < 4 {
 				return errors.New("not yet")
@@ -119,7 +122,7 @@ func TestAlarmsAndExpiry(t *testing.T) {
 	})
 	batontest.Run(t, app, func(t *testing.T, c *batontest.Cluster) {
 		s := c.Open("", baton.OpenOptions{TTL: time.Hour})
-		due := time.Now().Add(month)
+		due := time.Now().Add(delay)
 		batontest.Call(s, run, "")
 		s.Leave()
 		c.CrashOwner(s.ID())

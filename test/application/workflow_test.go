@@ -432,6 +432,9 @@ func TestWorkflowSurvivesMovesAndCrashes(t *testing.T) {
 }
 
 func TestWorkflowRunsThirtyDays(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes long: make test-long")
+	}
 	runWorkflow(t, func(t *testing.T, f *workflow) {
 		began := time.Now()
 		f.start(func(task *handlers.TaskCtx) (string, error) {

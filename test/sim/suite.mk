@@ -27,7 +27,7 @@ sim-scale: ## idle cost and roster traffic of simulated clusters of CELLS=1,3,10
 
 .PHONY: check-sim
 check-sim: export BATON_SIM_SEEDS = 1
-check-sim: ## the simulation's short tests, and one fixed seed of its random faults and of cells
+check-sim: ## the simulation's short tests, and one fixed seed of its random faults and of a cell's restore
 	BATON_SIM_GRADE=light BATON_SIM_HOURS=0.1 $(SIMTEST) -run '^Test(Seed|CellIsRestored)$$' ./test/sim
 	BATON_SIM_GRADE=whole BATON_SIM_HOURS=0.025 $(SIMTEST) -run '^TestSeed$$' ./test/sim
-	BATON_SIM_SEEDS= $(SIMTEST) -short ./test/sim
+	BATON_SIM_SEEDS= $(SIMTEST) -short -skip '$(SIM_TABLES)' ./test/sim
