@@ -87,7 +87,7 @@ TESTED = $(patsubst $(MODULE)%,.%,$(shell $(GO) list -f '{{if or .TestGoFiles .X
 test test-all race check-computing: export RAPID_SEED = 1
 
 .PHONY: test
-test: ## while you work: the quick Go tests; two minutes
+test: ## the quick Go tests; three minutes, or 90 s after a small change
 	@GOGC=400 $(GOTEST) -short ./store $(filter-out $(NODE_PACKAGES),$(TESTED))
 	@$(GOTEST) -short -run '$(QUICK_CLUSTER_TESTS)' ./cluster
 
