@@ -37,18 +37,14 @@ func applyCloseUnowned(tx *state.Tx, c *wire.CloseUnowned, res *wire.Result) {
 }
 
 // closeSession closes a session, unless the request's idempotency key has an outcome already (R5). key may be nil. No limit
-// refuses a close (S9). The record needs no budget, because it is smaller than the session. A caller who has used up both
-// the share of its closes and the overdraft gets no record.
+// refuses the record, which is smaller than the session that it replaces (S9).
 func closeSession(tx *state.Tx, s *state.Session, key *wire.KeyedCall, res *wire.Result) {
+	if tx.HasOutcome(s.ID, key) {
+		res.Code = wire.Code_IDEMPOTENCY_KEY_REUSED
+		return
+	}
 	if key != nil {
-		first, code := tx.LookUpKey(s.ID, 0, key)
-		if first != nil {
-			res.Code = wire.Code_IDEMPOTENCY_KEY_REUSED
-			return
-		}
-		if fits := code == wire.Code_OK; fits || tx.AllowsOverdraft(key, nil) {
-			tx.RecordReply(s.ID, 0, key, nil, !fits)
-		}
+		tx.RecordReply(s.ID, 0, key, nil, false)
 	}
 	endSession(tx, s, wire.Code_SESSION_CLOSED, "session closed")
 	res.After = tx.Position()
