@@ -1,8 +1,9 @@
 # The parts of make soak and make extended. Both need Node.js, Python and curl. NAME.needs lists what else a part
 # cannot install; see test/parts.sh.
 
-SOAK := test-paths test-upgrade mutants mutants-jepsen search mutants-sdk
-SOAK += matrix explore sim-rows test-disk test-redis
+# The search is first, because it is the likeliest to fail.
+SOAK := search sim-rows test-redis test-disk matrix explore
+SOAK += test-paths test-upgrade mutants mutants-jepsen mutants-sdk
 
 # These repeat the tests of make check at full length.
 EXTENDED := test-long race-others sim-scenes sim-tables fuzz-all

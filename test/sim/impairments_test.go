@@ -89,7 +89,7 @@ func (r impairmentRow) isFixed() bool {
 	if testing.Short() {
 		return slices.Contains(shortImpairmentRows, r.String())
 	}
-	isLossyLeader := r.role == "leader" && r.fault.name == "loss30"
+	isLossyLeader := r.role == "leader" && strings.HasPrefix(r.fault.name, "loss")
 	return r.voters == 3 && (r.dir == bothWays || isLossyLeader)
 }
 
@@ -147,10 +147,19 @@ func (s *stage) checkImpairment(row impairmentRow) {
 // checkBlame checks that all nodes but the victim are ready. Unless the fault is mild, st must name the victim, which must
 // not lead.
 func (s *stage) checkBlame(st admin.Status, victim *machine, fault impairment) {
-	for _, m := range s.machines {
-		if faults := m.running().Faults(); m != victim && len(faults) > 0 {
-			s.t.Errorf("%s is healthy, and has the faults %v", m.name, faults)
+	othersAreReady := func() error {
+		for _, m := range s.machines {
+			if faults := m.running().Faults(); m != victim && len(faults) > 0 {
+				return fmt.Errorf("%s is healthy, and has the faults %v", m.name, faults)
+			}
 		}
+		return nil
+	}
+	if fault.mild && st.Leader == victim.name {
+		// One of the leader's connections may stall for seconds. That follower is then truly behind, but must not stay so.
+		s.await(patience, "readiness of the followers", othersAreReady)
+	} else if err := othersAreReady(); err != nil {
+		s.t.Error(err)
 	}
 	if fault.mild {
 		return
