@@ -2,7 +2,7 @@
 
 GO       ?= go
 MODULES  := . test/jepsen-lite tools
-PROTOS   := wire/code.proto wire/log.proto wire/client.proto wire/peer.proto wire/cell.proto wire/gateway.proto
+PROTOS   := wire/code.proto wire/log.proto wire/client.proto wire/peer.proto wire/cell.proto wire/gateway.proto wire/keys.proto
 VERSION  ?=
 LINT     ?= lint
 
@@ -77,7 +77,7 @@ LONGEST = ./server ./cluster ./cli ./store
 PACKAGES_AT_ONCE ?= 3
 
 # Packages whose tests start nodes. Of these, make test runs only QUICK_CLUSTER_TESTS.
-NODE_PACKAGES = ./server ./cluster ./cli ./test/application ./backend ./examples/agent ./examples/logins ./gateway/httpapi ./test/backup ./test/bench/scenario ./test/damage ./test/deploy ./test/disk ./test/erasure ./test/install ./test/matrix ./test/lines ./test/paths ./test/sim ./test/traces ./test/tutorials ./test/upgrade
+NODE_PACKAGES = ./server ./cluster ./cli ./test/application ./backend ./examples/agent ./test/logins ./gateway/httpapi ./test/backup ./test/bench/scenario ./test/damage ./test/deploy ./test/disk ./test/erasure ./test/install ./test/matrix ./test/lines ./test/paths ./test/sim ./test/traces ./test/tutorials ./test/upgrade
 QUICK_CLUSTER_TESTS = ^Test(ThreeNodesFormOneCluster|ProposeFromEveryNode|LeaderKilledMidLoad|RestartOfAllWithData)$$
 
 MODULE = github.com/baton-cluster/baton
@@ -103,7 +103,7 @@ race: ## the worker under the race detector
 	BATON_ONE_PASS=1 $(GOTEST) -short -race ./worker
 
 # These suites often leave a processor idle. They run one at a time.
-WAITING = test-python-quick test-sdk check-web test-all race
+WAITING = test-python-quick test-sdk check-web test-all test-logins race
 # These have no deadlines in real time. They run beside WAITING at a low priority.
 COMPUTING = vet fmt-check $(LINT) check-sim
 

@@ -50,6 +50,9 @@ const (
 	CodeNoApp            = Code(wire.Code_NO_APP)
 	CodeAppCrashed       = Code(wire.Code_APP_CRASHED)
 
+	// The session has another user or version than a back end's update requires.
+	CodeConditionFailed = Code(wire.Code_CONDITION_FAILED)
+
 	// A task cannot start or continue.
 	CodeTaskRunning    = Code(wire.Code_TASK_RUNNING)
 	CodeTaskSuperseded = Code(wire.Code_TASK_SUPERSEDED)

@@ -12,7 +12,7 @@ ignore (
 require (
 	filippo.io/age v1.3.2
 	github.com/HdrHistogram/hdrhistogram-go v1.4.0
-	github.com/alexedwards/scs/v2 v2.9.0 // only examples/logins
+	github.com/alexedwards/scs/v2 v2.9.0 // only backend/scsstore
 	github.com/anishathalye/porcupine v1.3.1
 	github.com/cespare/xxhash/v2 v2.3.0
 	github.com/coder/websocket v1.8.16

@@ -23,7 +23,9 @@ type RestoreRequest struct {
 	Address      []byte `json:"address,omitempty"`
 	TokenName    string `json:"token_name,omitempty"`
 	StateVersion uint32 `json:"state_version,omitempty"`
-	IsNew        bool   `json:"is_new,omitempty"` // its type has yet to create it
+	IsNew        bool   `json:"is_new,omitempty"`      // its type has yet to create it
+	User         string `json:"user,omitempty"`        // see SessionInfo
+	DeadlineUS   uint64 `json:"deadline_us,omitempty"` // in Unix microseconds
 }
 
 // RestoreRef names an unfinished restore.

@@ -24,11 +24,12 @@ const (
 
 // request is a request of the HTTP API, which all its attempts share.
 type request struct {
-	method  string
-	path    string // follows /v1/sessions
-	session string // empty for a list
-	key     string // the idempotency key of a write
-	body    []byte
+	method   string
+	path     string // follows /v1/sessions
+	session  string // empty for a list
+	key      string // the idempotency key of a write
+	body     []byte
+	isOfKeys bool // the request does not wake its session
 	// progressed is set whenever an attempt receives bytes of a successful response.
 	progressed atomic.Bool
 }

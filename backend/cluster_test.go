@@ -3,12 +3,14 @@ package backend_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"log"
 	"net/http"
 	"net/http/httptest"
 	"net/http/httputil"
 	"net/url"
+	"reflect"
 	"slices"
 	"strconv"
 	"sync/atomic"
@@ -55,7 +57,7 @@ type fixture struct {
 }
 
 func (f *fixture) inspect(resp *http.Response) error {
-	if resp.Header.Get("Baton-Node") != resp.Header.Get("Baton-Owner") {
+	if resp.Header.Get("Baton-Node") != resp.Header.Get("Baton-Owner")+resp.Header.Get("Baton-Leader") {
 		f.relays.Add(1)
 	}
 	if meanwhile := f.loseNext.Swap(nil); meanwhile != nil {
@@ -107,6 +109,9 @@ func TestWithCluster(t *testing.T) {
 
 	t.Run("owner", f.testOwner)
 	t.Run("keys", f.testKeys)
+	t.Run("leader", f.testLeader)
+	t.Run("updates asleep", func(t *testing.T) { f.testUpdates(t, f.client.Session("cart:asleep")) })
+	t.Run("updates awake", func(t *testing.T) { f.testUpdates(t, f.open(t, "cart:awake", backend.OpenOptions{})) })
 	t.Run("ttl", f.testTTL)
 	t.Run("lists", f.testLists)
 	t.Run("refusals", f.testRefusals)
@@ -239,4 +244,45 @@ func (f *fixture) testRepeats(t *testing.T) {
 	rig.Must(t, s.Destroy(ctx))
 	rig.Must(t, <-reopened)
 	wantSum(t, s, 1)
+}
+
+func (f *fixture) testLeader(t *testing.T) {
+	before := f.relays.Load()
+	for i := range 30 {
+		if _, err := f.client.Session(fmt.Sprint("cart:none", i)).GetAll(rig.Context(t)); !backend.IsGone(err) {
+			t.Fatal(err)
+		}
+	}
+	if n := f.relays.Load() - before; n > 6 {
+		t.Errorf("%d of 30 requests for keys were relayed", n)
+	}
+}
+
+func (f *fixture) testUpdates(t *testing.T, s backend.Session) {
+	ctx, deadline := rig.Context(t), time.Now().Add(time.Hour).Truncate(time.Second).UTC()
+	check := func(want backend.Contents) (version string) {
+		t.Helper()
+		got, err := s.GetAll(ctx)
+		if want.Version = got.Version; err != nil || !reflect.DeepEqual(got, want) {
+			t.Fatalf("got %+v, %v; want %+v", got, err, want)
+		}
+		return got.Version
+	}
+	first := backend.Contents{Keys: map[string][]byte{"a": {0xff}, "b": {}}, User: "eve", TTL: baton.TTLNever, Deadline: deadline}
+	rig.Must(t, s.Update(ctx, backend.Update{Open: true, Set: first.Keys, User: &first.User, TTL: first.TTL, Deadline: &deadline}))
+	wantCode(t, s.Update(ctx, backend.Update{Clear: true, IfUser: new("")}), "condition_failed")
+	wantCode(t, s.Update(ctx, backend.Update{Clear: true, IfVersion: new("")}), "condition_failed")
+	wantCode(t, s.Update(ctx, backend.Update{Clear: true, TTL: time.Millisecond}), "bad_request")
+	wantCode(t, s.Update(ctx, backend.Update{Clear: true, User: new("bob"), Set: map[string][]byte{"": nil}}), "bad_key")
+	version := check(first)
+
+	second := backend.Update{IfVersion: &version, Delete: []string{"a"}, TTL: time.Minute, Deadline: &time.Time{}}
+	rig.Must(t, s.WithKey("second").Update(ctx, second))
+	rig.Must(t, s.WithKey("second").Update(ctx, second))
+	check(backend.Contents{Keys: map[string][]byte{"b": {}}, User: "eve", TTL: time.Minute})
+
+	rig.Must(t, s.Update(ctx, backend.Update{Deadline: new(time.Unix(0, 0))}))
+	_, err := s.GetAll(ctx)
+	wantCode(t, err, "session_expired")
+	wantCode(t, s.Update(ctx, backend.Update{Deadline: &deadline}), "session_expired")
 }

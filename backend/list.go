@@ -42,7 +42,8 @@ func (c *Client) List(ctx context.Context, o ListOptions) (Page, error) {
 	return c.list(ctx, url.Values{}, o)
 }
 
-// ListByIdentity is like List for the sessions that were opened with an identity, which must not be empty.
+// ListByIdentity is like List for the sessions that were opened with an identity, or have it as their [Update].User.
+// The identity must not be empty.
 func (c *Client) ListByIdentity(ctx context.Context, identity string, o ListOptions) (Page, error) {
 	return c.list(ctx, url.Values{"identity": {identity}}, o)
 }

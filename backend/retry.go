@@ -59,12 +59,12 @@ type retrier struct {
 }
 
 func (r *retrier) run(ctx context.Context) ([]byte, error) {
-	r.start(ctx, r.client.router.chooseFirst(r.req.session))
+	r.start(ctx, r.client.router.chooseFirst(r.req.session, r.req.isOfKeys))
 	for ctx.Err() == nil {
 		select {
 		case a := <-r.ended:
 			if !a.temporary {
-				r.client.router.learn(a.node, r.req.session, a.header.Get("Baton-Node"), a.header.Get("Baton-Owner"))
+				r.client.router.learn(a.node, r.req.session, a.header)
 				return a.body, a.err
 			}
 			if ctx.Err() == nil {

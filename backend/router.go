@@ -1,8 +1,11 @@
 package backend
 
 import (
+	"cmp"
 	"hash/maphash"
+	"math"
 	"math/rand/v2"
+	"net/http"
 	"slices"
 	"sync"
 	"time"
@@ -11,6 +14,8 @@ import (
 const (
 	// ownerSlots is the size of the table of owners. Sessions whose ids have the same hash share a slot.
 	ownerSlots = 1 << 20
+	// unlistedOwner stands for an owner whose id has come from none of the URLs yet.
+	unlistedOwner = math.MaxUint16
 	// trialInterval is how often a node that has failed gets one request, which shows whether it works again.
 	trialInterval = 5 * time.Second
 )
@@ -23,7 +28,8 @@ type router struct {
 	mu      sync.Mutex
 	ids     []string    // by node: the id in its last response
 	trialAt []time.Time // by node: when it gets its next request, or zero unless it has failed
-	owners  []uint16    // by slot: the owner's index plus one, or 0 if the owner is not known
+	owners  []uint16    // by slot: the owner's index plus one, or unlistedOwner, or 0
+	leader  uint16      // like an element of owners: the node that serves the keys of sleeping sessions
 	turn    int         // the node that got the last request without a known owner
 }
 
@@ -39,13 +45,17 @@ func newRouter(nodes int) *router {
 
 func (r *router) slotOf(session string) uint64 { return maphash.String(r.seed, session) % ownerSlots }
 
-// chooseFirst returns the node for a request's first attempt. Without a known owner the nodes take turns, which spreads
-// new sessions, and shows the router each node's id.
-func (r *router) chooseFirst(session string) int {
+// chooseFirst returns the node for a request's first attempt. Without a known owner, a request for keys goes to the
+// leader. Otherwise the nodes take turns, which spreads new sessions, and shows the router each node's id.
+func (r *router) chooseFirst(session string, isOfKeys bool) int {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if owner := int(r.owners[r.slotOf(session)]) - 1; owner >= 0 && r.admit(owner) {
-		return owner
+	best := r.owners[r.slotOf(session)]
+	if best == 0 && isOfKeys {
+		best = r.leader
+	}
+	if best != 0 && best != unlistedOwner && r.admit(int(best)-1) {
+		return int(best) - 1
 	}
 	r.turn = r.findAfter(r.turn)
 	return r.turn
@@ -87,13 +97,17 @@ func (r *router) avoid(node int) {
 	r.trialAt[node] = time.Now().Add(trialInterval)
 }
 
-// learn records that a node has served a request. The ids are those of its response, and may be empty.
-func (r *router) learn(node int, session, nodeID, ownerID string) {
+// learn records that a node has served a request, given the header of its response.
+func (r *router) learn(node int, session string, h http.Header) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.trialAt[node] = time.Time{}
-	if ownerID != "" {
-		r.ids[node] = nodeID
-		r.owners[r.slotOf(session)] = uint16(slices.Index(r.ids, ownerID) + 1)
+	r.ids[node] = cmp.Or(h.Get("Baton-Node"), r.ids[node])
+	if id := h.Get("Baton-Owner"); id != "" {
+		r.owners[r.slotOf(session)] = cmp.Or(uint16(slices.Index(r.ids, id)+1), unlistedOwner)
+	}
+	if id := h.Get("Baton-Leader"); id != "" {
+		r.owners[r.slotOf(session)] = 0
+		r.leader = uint16(slices.Index(r.ids, id) + 1)
 	}
 }

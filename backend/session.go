@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"net/http"
 	"net/url"
+	"strings"
 	"time"
 	"unicode/utf8"
 
@@ -17,8 +18,8 @@ import (
 
 // Session is a handle for whichever session has an id. It is a [baton.Caller], so typed methods accept it.
 //
-// Calls and queries restart the session's TTL, and fail if there is no session: see [IsGone]. Get, Put, Delete and
-// CompareAndSet need the methods of handlers.KV, which the program baton has.
+// Calls and queries restart the session's TTL, and fail if there is no session: see [IsGone]. The methods for keys
+// need those of handlers.KV, which the program baton has.
 type Session struct {
 	client *Client
 	id     string
@@ -145,6 +146,7 @@ func (s Session) send(ctx context.Context, method, path, key string, body []byte
 	if len(body) > wire.ValueBytesMax { // a node would close the connection, which looks like passing trouble
 		return nil, wire.Errorf(wire.Code_REQUEST_TOO_LARGE, "a request has at most %d bytes", wire.ValueBytesMax)
 	}
+	isOfKeys := method == http.MethodDelete || strings.Contains(path, "/"+kv.MethodPrefix)
 	path = "/" + url.PathEscape(s.id) + path
-	return s.client.send(ctx, &request{method: method, path: path, session: s.id, key: key, body: bytes.Clone(body)})
+	return s.client.send(ctx, &request{method: method, path: path, session: s.id, key: key, body: bytes.Clone(body), isOfKeys: isOfKeys})
 }

@@ -110,7 +110,7 @@ func listSessions(ctx context.Context, con *console, a *admin.Client, timeout ti
 		}
 		rows = append(rows, []string{
 			s.Cell, s.ID, formatOwner(s, ""), formatInt(s.Epoch), formatInt(s.Attached),
-			formatSeconds(s.ExpiresInS), formatSize(s.Bytes), formatName(s.Identity),
+			formatSeconds(s.ExpiresInS), formatSize(s.Bytes), formatName(cmp.Or(s.Identity, s.User)),
 		})
 	}
 	if !con.global.json {
@@ -225,6 +225,12 @@ func printSessionText(w io.Writer, s admin.SessionInfo) {
 	)
 	if s.Cell != "" {
 		fmt.Fprintf(w, "in cell %s\n", s.Cell)
+	}
+	if s.User != "" {
+		fmt.Fprintf(w, "login of  %s\n", formatName(s.User))
+	}
+	if !s.Deadline.IsZero() {
+		fmt.Fprintf(w, "deadline  %s\n", s.Deadline.Format(time.RFC3339))
 	}
 	if s.Identity != "" {
 		fmt.Fprintf(w, "opened by %s\n", s.Identity)

@@ -87,7 +87,7 @@ type userClosing struct {
 	isConfirmed bool
 }
 
-// run closes the sessions that the user has opened. It keeps those to which the user has only written.
+// run closes the sessions that the user has opened, and her logins. It keeps those to which the user has only written.
 func (c userClosing) run(ctx context.Context, con *console, a *admin.Client, timeout time.Duration) error {
 	var ids []string
 	var sponsored, written int
@@ -95,7 +95,7 @@ func (c userClosing) run(ctx context.Context, con *console, a *admin.Client, tim
 		switch {
 		case err != nil:
 			return err
-		case s.Identity == c.identity, c.byMessages && s.Sponsor == c.identity:
+		case s.Identity == c.identity, s.User == c.identity, c.byMessages && s.Sponsor == c.identity:
 			ids = append(ids, s.ID)
 		case s.Sponsor == c.identity:
 			sponsored++

@@ -44,6 +44,11 @@ func (c *Cluster) IsLeader() bool { return c.group.IsLeader() }
 // [group.Group.LogTimeUS], it includes the jumps by which the store has advanced log time after outages.
 func (c *Cluster) LogTimeUS() uint64 { return c.group.LogTimeUS() + c.jumpedUS.Load() }
 
+// LeaderRoute is [group.Group.LeaderRoute].
+func (c *Cluster) LeaderRoute() (ctx context.Context, local bool, addr string) {
+	return c.group.LeaderRoute()
+}
+
 // WhileLeader runs fn each time this node becomes the leader, and at once if it leads now. The context that fn gets
 // ends with the leadership, and fn must then return.
 func (c *Cluster) WhileLeader(fn func(ctx context.Context)) { c.group.WhileLeader(fn) }

@@ -37,6 +37,7 @@ type maintenance struct {
 	attachedAfter, detachedAfter string
 	tookRecent                   bool // the last batch had the recently written sessions
 	expiring                     bool
+	expireAt                     time.Duration // when the next batch of expiries may begin
 	ticking                      bool
 	tickedAt                     time.Duration
 	ticked, tickFailed           bool
@@ -155,41 +156,6 @@ func (r *run) planAssignments(s *state.Reader, lost []state.Summary) []proposal 
 		}})
 	}
 	return batch
-}
-
-// queueExpiries proposes the expiry of the next batch of sessions past their TTL. For a while
-// after an election, sessions expire that while later, so that clients that returned in time but
-// found no leader can retry. It counts from the end of the TTL, so further elections add nothing.
-func (r *run) queueExpiries(now time.Duration, nowUS uint64, s *state.Reader) {
-	k := &r.maint
-	if k.expiring {
-		return
-	}
-	byUS := s.TimeUS()
-	if now-r.began < migrate.ReconnectMin {
-		byUS = state.TimeLeft(nowUS, uint64(migrate.ReconnectMin.Microseconds()))
-	}
-	past := s.ExpiredSessions(byUS, r.cfg.ExpireBatch)
-	batch := make([]proposal, 0, len(past))
-	removed := 0
-	for i := range past {
-		hasHook := r.cfg.ExpiryHook || s.HasExpiryHook(past[i].ID)
-		cmd := &wire.Command{Kind: &wire.Command_Expire{Expire: &wire.Expire{Session: past[i].ID, Epoch: past[i].Epoch, Announce: hasHook}}}
-		batch = append(batch, proposal{cmd, func(res *wire.Result, err error) {
-			if err != nil || res.GetCode() != wire.Code_OK {
-				return
-			}
-			removed++
-			if res.GetTimeUs() == 0 { // otherwise its TTL has begun again
-				r.cfg.Log.Info("a session has expired: no client was attached for its whole TTL",
-					"session", past[i].ID, "identity", past[i].Identity, "ttl", time.Duration(past[i].TTLUS)*time.Microsecond)
-			}
-		}})
-	}
-	k.expiring = r.enqueueMaintenance(batch, func(error) {
-		k.expiring = false
-		r.scanSoon = r.scanSoon || removed == r.cfg.ExpireBatch
-	})
 }
 
 // queueTickIfDue commits log time if no entry has advanced it for TickEvery, or if a deadline

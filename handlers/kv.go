@@ -31,6 +31,9 @@ func KV() *Mux {
 		}
 		return kv.EncodeBool(tx.Delete(string(f[0]))), nil
 	})
+	m.HandleRead(kv.MethodAll, kvAll)
+	m.HandleRead(kv.MethodPeek, kvAll)
+	m.Handle(kv.MethodUpdate, kvUpdate)
 	m.Handle(kv.MethodCAS, kvCAS)
 	m.Handle(kv.MethodIncr, kvIncr)
 	m.Handle(kv.MethodPush, func(tx *Tx, p []byte) ([]byte, error) { return nil, tx.Push(p) })
@@ -88,11 +91,13 @@ func kvIncr(tx *Tx, p []byte) ([]byte, error) {
 	return strconv.AppendInt(nil, sum, 10), err
 }
 
+var errKeyOfApp = wire.Errorf(wire.Code_BAD_KEY, "keys with the prefix %s belong to apps", wire.AppPrefix)
+
 // decodeKeyRequest decodes a request of n fields, of which the first is a key.
 func decodeKeyRequest(p []byte, n int) ([][]byte, error) {
 	f, err := kv.DecodeFields(p, n)
 	if err == nil && bytes.HasPrefix(f[0], []byte(wire.AppPrefix)) {
-		return nil, wire.Errorf(wire.Code_BAD_KEY, "keys with the prefix %s belong to apps", wire.AppPrefix)
+		return nil, errKeyOfApp
 	}
 	return f, err
 }

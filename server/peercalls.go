@@ -50,6 +50,8 @@ func (n *Node) serveWorker(s *peer.Services) {
 		return n.worker.Backend().Serve(ctx, peer.CallerOf(ctx).Node, req)
 	})
 	callSessionByDetour.Register(s, n.serveDetour)
+	callUnowned.Register(s, n.worker.Backend().ServeUnowned)
+	callUnownedInCell.Register(s, n.worker.Backend().ServeUnowned)
 	callLogin.Register(s, n.worker.Logins().Serve)
 	callLoginAtApp.Register(s, n.worker.Logins().Serve)
 	callList.Register(s, n.serveList)

@@ -53,13 +53,15 @@ func applyBeginRestore(tx *state.Tx, c *wire.BeginRestore, res *wire.Result) {
 		Token:        c.GetToken(),
 		StateVersion: c.GetStateVersion(),
 		IsNew:        c.GetIsNew(),
+		User:         c.GetUser(),
+		DeadlineUS:   c.GetDeadlineUs(),
 	}}
 	if old := tx.Header(id); old != nil && c.GetOverwrite() {
 		v.Replaces = old.FirstEpoch
 	}
 	size := max(int(min(c.GetBytes(), restoreBytesMax)), v.Draft.Bytes())
 	switch code := checkRestoredSession(tx, v); {
-	case !validLabel(c.GetNonce()), !validLabel(c.GetSecretHash()), !wire.IsValidTTL(c.GetTtlUs()),
+	case !validLabel(c.GetNonce()), !validLabel(c.GetSecretHash()), v.Draft.Attributes().Check() != nil,
 		len(c.GetIdentity()) > wire.IdentityBytesMax, len(c.GetAddress()) > wire.AddressBytesMax, len(c.GetToken()) > wire.AppCodeBytesMax:
 		res.Code = wire.Code_BAD_REQUEST
 	case code != wire.Code_OK:

@@ -68,14 +68,17 @@ func refuseIfOutOfOrder(w *state.Window, seq, prev uint64, res *wire.Result) boo
 	return res.Code != wire.Code_OK
 }
 
-// resolveKey looks up the idempotency key k of a call, and reports whether the call must not be applied (I1). It then
-// fills in res: with the recorded reply if the call is a repeat, or with a refusal if the key was used for another call
-// or the caller has too many keys. k is nil for a call without a key.
-func resolveKey(tx *state.Tx, s *state.Session, k *wire.KeyedCall, res *wire.Result) bool {
-	if k == nil {
+// resolveKey looks up the idempotency key of a Write, if it has one, and reports whether the Write must not be applied (I1).
+// It then fills in res: with the recorded reply if the call is a repeat, or with a refusal if the key was used for another
+// call or the caller has too many keys. A deletion may overdraw its caller's share.
+func resolveKey(tx *state.Tx, firstEpoch uint64, c *wire.Write, res *wire.Result) bool {
+	if c.Record() == nil {
 		return false
 	}
-	res.Reply, res.Code = tx.LookUpKey(s.ID, s.FirstEpoch, k)
+	res.Reply, res.Code = tx.LookUpKey(c.GetSession(), firstEpoch, c.Record())
+	if res.Code == wire.Code_TOO_MANY_KEYS && deletesOnly(c) && tx.AllowsOverdraft(c.Record(), c.GetReply()) {
+		res.Code = wire.Code_OK
+	}
 	res.Duplicate = res.Reply != nil
 	return res.Duplicate || res.Code != wire.Code_OK
 }
@@ -108,7 +111,7 @@ func applyNodeWrite(tx *state.Tx, s *state.Session, c *wire.Write, res *wire.Res
 			res.Code = wire.Code_RETRY
 		}
 	case resolveDuplicate(tx, s, w, from.GetSeq(), res):
-	case resolveKey(tx, s, from.GetRecord(), res):
+	case resolveKey(tx, s.FirstEpoch, c, res):
 	case from.GetReport() != nil && !tx.IsCurrentAttempt(s.ID, from.GetReport()):
 		res.Code = wire.Code_TASK_SUPERSEDED
 	default:

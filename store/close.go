@@ -51,12 +51,14 @@ func closeSession(tx *state.Tx, s *state.Session, key *wire.KeyedCall, res *wire
 }
 
 // applyExpire ends a session whose TTL has passed, or first lets the application's expiry hook run. It checks the TTL
-// again, because the session may have changed since the leader proposed the command.
+// again, because the session may have changed since the leader proposed the command. Nothing delays a deadline (S16).
 func applyExpire(tx *state.Tx, c *wire.Expire, res *wire.Result) {
 	switch s := findSession(tx, c.GetSession(), res); {
 	case s == nil:
 	case s.Epoch != c.GetEpoch():
 		res.Code = wire.Code_STALE_EPOCH
+	case tx.IsPastDeadline(s):
+		expireSession(tx, s, res)
 	case s.TTLUS == wire.TTLNeverUS:
 		res.Code = wire.Code_RETRY
 	case s.IsInUse() || s.ExpiresUS > tx.TimeUS():
@@ -69,9 +71,13 @@ func applyExpire(tx *state.Tx, c *wire.Expire, res *wire.Result) {
 	case c.GetAnnounce() && !tx.IsExpiryAnnounced(s):
 		announceExpiry(tx, s, 0)
 	default:
-		endSession(tx, s, wire.Code_SESSION_EXPIRED, "session expired")
-		res.After = tx.Position()
+		expireSession(tx, s, res)
 	}
+}
+
+func expireSession(tx *state.Tx, s *state.Session, res *wire.Result) {
+	endSession(tx, s, wire.Code_SESSION_EXPIRED, "session expired")
+	res.After = tx.Position()
 }
 
 // expiryHookUS is how long, in microseconds, a session is kept after its TTL has passed, so that its owner can run the

@@ -94,6 +94,7 @@ func TestFullShareRefusesOnlyItsCredential(t *testing.T) {
 		}))
 	}
 	h.refuse(wire.Code_TOO_MANY_KEYS, h.keyedCmd("s", "ada", "new", "x"))
+	h.ok(with(h.keyedCmd("s", "ada", "delete", "x"), func(c *wire.Command) { c.GetWrite().Changes = []*wire.Change{del("k")} }))
 	h.duplicate(h.keyedCmd("s", "ada", "0", "x"))
 	h.ok(h.keyedCmd("s", "bob", "new", "x"))
 	h.ok(with(h.keyedCmd("s", "", "", ""), func(c *wire.Command) {

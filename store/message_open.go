@@ -75,12 +75,7 @@ func openReceiver(tx *state.Tx, m *wire.Message) wire.Code {
 	case !mayOpen(tx, s, kind):
 		return wire.Code_QUOTA_EXCEEDED
 	}
-	s.ResetTTL(tx.TimeUS())
-	s.Opened = tx.SlotVersionForOpen(s.ID)
-	tx.SkipToOwnFirstEpoch()
-	s.Epoch = tx.AllocateEpoch()
-	s.FirstEpoch, s.Recovery, s.Change = s.Epoch, currentRecovery(tx), tx.Position()
-	tx.AddSession(s)
+	addSleepingSession(tx, s)
 	if !s.Sponsor.IsZero() {
 		tx.ChargeGuest(s, s.Sponsor, s.Bytes(), 0, false)
 	}

@@ -67,6 +67,16 @@ func openSession(tx *state.Tx, c *wire.OpenSession, res *wire.Result) wire.Code 
 	return wire.Code_OK
 }
 
+// addSleepingSession adds a new session that has no owner yet.
+func addSleepingSession(tx *state.Tx, s *state.Session) {
+	s.ResetTTL(tx.TimeUS())
+	s.Opened = tx.SlotVersionForOpen(s.ID)
+	tx.SkipToOwnFirstEpoch()
+	s.Epoch = tx.AllocateEpoch()
+	s.FirstEpoch, s.Recovery, s.Change = s.Epoch, currentRecovery(tx), tx.Position()
+	tx.AddSession(s)
+}
+
 // checkOpen returns OK if the Open c may create a session that takes size bytes, and otherwise the code that refuses
 // it. It does not check quotas. The order of the checks matters: a repeated Open of a session that has been closed
 // reports how the session ended, even after the Open's deadline.

@@ -22,10 +22,11 @@ func (p *writePlan) checkSpace(tx *state.Tx, s *state.Session, c *wire.Write, de
 		p.grown -= s.Pushes.Charge(p.outbox)
 		p.outbox, code = state.Size{}, wire.Code_OK
 	}
-	if code == wire.Code_BUDGET_EXCEEDED && isDeletion(tx, c) && tx.AllowsOverdraft(c.GetNode().GetRecord(), c.GetReply()) {
+	if code == wire.Code_BUDGET_EXCEEDED && isDeletion(tx, c) && tx.AllowsOverdraft(c.Record(), c.GetReply()) {
 		p.overdraft = true
 		return wire.Code_OK
 	}
+	p.overdraft = c.Record() != nil && deletesOnly(c) && tx.IsShareFull(s.FirstEpoch, c.Record()) // see resolveKey
 	return code
 }
 
@@ -38,7 +39,7 @@ const upgradeAllowance = 4 << 10
 // case that applies decides.
 func (p *writePlan) checkBudgetAndQuota(tx *state.Tx, s *state.Session, c *wire.Write, grown int) wire.Code {
 	added := grown + p.bill.messageBytes
-	hasRecord := c.GetNode().GetRecord() != nil
+	hasRecord := c.Record() != nil
 	switch {
 	case c.GetHook().GetUpgrade():
 		if added > upgradeAllowance && tx.WouldExceedBudget(added) {

@@ -54,7 +54,7 @@ func checkOwner(r *state.Reader, s *state.Session, c ownersCommand) wire.Code {
 		return wire.Code_STALE_EPOCH
 	case s.Owner != state.OwnerOf(c.GetOwner()) || !r.IsValid(s.Owner):
 		return wire.Code_STALE_INCARNATION
-	case r.ExpiredInOutage(s):
+	case r.ExpiredInOutage(s), r.IsPastDeadline(s):
 		return wire.Code_SESSION_EXPIRED
 	}
 	return wire.Code_OK

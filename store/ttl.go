@@ -24,6 +24,13 @@ func updateTTL(tx *state.Tx, s *state.Session, c *wire.Write) {
 	switch {
 	case s.IsInUse() || s.ExpiresUS == 0:
 		s.ResetTTL(tx.TimeUS())
+	case c.GetUnowned() != nil:
+		if s.TTLUS != former {
+			s.ResetTTL(tx.TimeUS())
+		}
+		if s.Expires() && state.TimeLeft(s.ExpiresUS, tx.TimeUS()) <= s.TTLUS {
+			s.RenewTTL(tx.TimeUS()) // so the next reads and writes need not move the session in the index of expiries
+		}
 	case s.TTLUS == former && !isUse(tx, c):
 	case c.GetNode() == nil && tx.IsExpiryAnnounced(s): // a node's Write is refused then
 	case s.TTLUS < former:

@@ -37,9 +37,13 @@ func concernsOtherNodes(c *wire.Command, _ bool) bool {
 // applyWrite applies a Write, which holds all effects of one run of a handler. It checks that the Write comes from the
 // session's owner, and then branches on what has caused the run: a client's request, a node's call, a timer, a message
 // or a hook. Each branch recognizes duplicates in its own way, and calls planWrite for the rules that hold for all
-// Writes.
+// Writes. Only a Write of a sleeping session's keys needs no owner.
 func applyWrite(tx *state.Tx, c *wire.Write, res *wire.Result) {
 	tx.NoteWriter(state.Writer{Sessions: true})
+	if c.GetUnowned() != nil {
+		applyUnownedWrite(tx, c, res)
+		return
+	}
 	s := findOwnedSession(tx, c, res)
 	if s == nil {
 		return
@@ -111,7 +115,7 @@ type writePlan struct {
 	bill           bill
 	// itemBytes is the part of grown that is due to the items of the session's lists and maps.
 	itemBytes int
-	// overdraft is set if the Write only deletes, and the record of its idempotency key exceeds the cluster's budgets.
+	// overdraft is set if the Write only deletes, and the record of its idempotency key exceeds a budget or its caller's share.
 	// The record is stored nevertheless, so that a full cluster can be emptied.
 	overdraft bool
 }
@@ -247,6 +251,10 @@ func (p *writePlan) apply(tx *state.Tx, s *state.Session, c *wire.Write, res *wi
 	}
 	s.Closing = s.Closing || c.GetClose()
 	s.IsNew = s.IsNew && !c.GetHook().GetCreate()
+	if a := c.GetAttributes(); a != nil {
+		s.User = a.GetUser()
+		s.DeadlineUS = a.GetDeadlineUs()
+	}
 	updateTTL(tx, s, c)
 	tx.TrimOutbox(s, p.outbox)
 	for i, payload := range c.GetPushes() {
@@ -269,6 +277,9 @@ func reportChange(tx *state.Tx, s *state.Session, res *wire.Result) {
 func checkWrite(c *wire.Write) wire.Code {
 	if len(c.GetChanges()) > changesMax || len(c.GetExpel()) > wire.ExpelMax || c.GetListing().Check() != nil ||
 		!isValidTypeTTL(c.GetTtlUs()) {
+		return wire.Code_BAD_REQUEST
+	}
+	if a := c.GetAttributes(); a != nil && wire.AttributesOf(a).Check() != nil {
 		return wire.Code_BAD_REQUEST
 	}
 	for _, ch := range c.GetChanges() {

@@ -41,7 +41,6 @@ type activation struct {
 	records       recentRecords
 	history       historyWait
 	rules         typeRules
-	ttlUS         uint64 // the session's TTL in microseconds
 	renewAtUS     uint64 // the log time at which listeners may need a restart of the TTL
 	shared        bool   // several clients may be attached at once
 	life          wire.Life
@@ -75,7 +74,7 @@ func (a *activation) clientTTLUS() uint64 {
 	if a.shared {
 		return 0
 	}
-	return a.ttlUS
+	return a.attributes.TTLUS
 }
 
 // isFarAheadOfReplica reports whether the committed changes that the activation keeps in memory, because the local
@@ -109,7 +108,6 @@ func newActivation(row *wire.SessionRow, position uint64) *activation {
 		stateVersion: row.GetStateVersion(),
 		label:        handler.NewLabel(),
 		closing:      row.GetClosing(),
-		ttlUS:        row.GetTtlUs(),
 		shared:       row.GetShared(),
 		committed: committed{
 			bytes:       int(row.GetStateBytes()),
@@ -118,6 +116,7 @@ func newActivation(row *wire.SessionRow, position uint64) *activation {
 			collections: row.GetCollections(),
 			expulsions:  row.GetExpulsions(),
 			isNew:       row.GetIsNew(),
+			attributes:  wire.AttributesOf(row),
 		},
 		outbox: push.NewOutbox(row),
 	}
@@ -329,7 +328,7 @@ func (a *activation) applyWrite(w *wire.Write, res *wire.Result) {
 	a.applyMemberChanges(w.GetMembers(), res.GetPosition())
 	a.closing = a.closing || w.GetClose()
 	a.isNew = a.isNew && !w.GetHook().GetCreate()
-	a.ttlUS = w.TTLAfter(a.ttlUS)
+	a.attributes = a.attributes.After(w)
 	a.expulsions = a.expulsions.After(w.GetExpel())
 	a.records.add(w, res.GetPosition())
 	if from := w.GetNode(); from != nil {

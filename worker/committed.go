@@ -20,10 +20,12 @@ type committed struct {
 	collections []*wire.Collection // names and sizes, without items; sorted by name
 	expulsions  *wire.Expulsions   // the users whose access handlers have revoked
 	isNew       bool               // the session's type has yet to create the session
+	attributes  wire.Attributes
 }
 
 func (c *committed) Bytes() int                              { return c.bytes }
 func (c *committed) IsNew() bool                             { return c.isNew }
+func (c *committed) Attributes() wire.Attributes             { return c.attributes }
 func (c *committed) Collections() []*wire.Collection         { return c.collections }
 func (c *committed) Expulsions() *wire.Expulsions            { return c.expulsions }
 func (c *committed) Timers() iter.Seq[*wire.Timer]           { return slices.Values(c.timers) }

@@ -7,6 +7,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/store/state"
 	"github.com/baton-cluster/baton/worker/handler"
 )
 
@@ -112,8 +113,23 @@ func (w *Worker) runQuery(v *handler.View, r *request) (_ []byte, err error) {
 		return nil, wire.Errorf(wire.Code_NOT_READ_ONLY, "method %q may write: call it instead of querying it", r.method)
 	case v.IsNew() && w.canCreate(v.Session()):
 		return nil, handler.ErrNeedsUpgrade
+	case w.hasPassed(v.Attributes().DeadlineUS):
+		return nil, errAtDeadline
 	}
 	return w.app.Query(v, r.method, r.payload)
+}
+
+// errAtDeadline is not SESSION_EXPIRED, because only the log knows whether a Write has moved the deadline just in time (S16).
+var errAtDeadline = wire.Errorf(wire.Code_RETRY, "the session is reaching its deadline: retry")
+
+// hasPassed reports whether a session's deadline has passed, by this node's estimate of log time.
+func (w *Worker) hasPassed(deadlineUS uint64) (hasPassed bool) {
+	if deadlineUS == 0 {
+		return false
+	}
+	nowUS := w.cfg.LogTime()
+	w.cfg.View(func(st *state.Reader) { hasPassed = st.HasPassed(deadlineUS, nowUS) })
+	return hasPassed
 }
 
 // isNodesRead reports whether a query calls the built-in method that reads a session's keys and items

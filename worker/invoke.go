@@ -49,14 +49,15 @@ func (run *handlerRun) Protect(first bool) error {
 // and the context.
 func (run *handlerRun) handlerRequest() handler.Request {
 	return handler.Request{
-		Fence:      run.fence,
-		IsStored:   run.req.origin.IsStored() || run.req.step != nil,
-		IsUpgrade:  run.req.origin == handler.FromUpgrade,
-		Permission: run.req.permission,
-		Claims:     run.req.claims(),
-		Tab:        run.req.tab,
-		User:       run.req.user(),
-		Caller:     run,
+		Fence:       run.fence,
+		IsStored:    run.req.origin.IsStored() || run.req.step != nil,
+		IsUpgrade:   run.req.origin == handler.FromUpgrade,
+		IsOfBackend: run.req.origin == handler.FromNode,
+		Permission:  run.req.permission,
+		Claims:      run.req.claims(),
+		Tab:         run.req.tab,
+		User:        run.req.user(),
+		Caller:      run,
 	}
 }
 

@@ -79,8 +79,11 @@ func (s *session) claimLocally(cmd *wire.Command) (res *wire.Result) {
 // It is far larger than the lag of this node's estimate of log time.
 const expiryMarginUS = 10_000_000
 
-// mayHaveExpired reports whether a session's TTL could have ended by the log time nowUS, in an entry that the replica
+// mayHaveExpired reports whether a session could have expired by the log time nowUS, in an entry that the replica
 // has not applied. s is nil if the replica lacks the session.
 func mayHaveExpired(replica *state.Reader, s *state.Session, nowUS uint64) bool {
-	return s == nil || cmp.Or(s.ExpiresUS, state.SaturatingAdd(replica.TimeUS(), s.TTLUS)) <= nowUS+expiryMarginUS
+	if s == nil || replica.HasPassed(s.DeadlineUS, nowUS+expiryMarginUS) {
+		return true
+	}
+	return cmp.Or(s.ExpiresUS, state.SaturatingAdd(replica.TimeUS(), s.TTLUS)) <= nowUS+expiryMarginUS
 }

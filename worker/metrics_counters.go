@@ -33,6 +33,9 @@ const (
 	FollowSent
 	FollowUnchanged
 	FollowRefused // a query was not followed, because of a limit
+	// A back end's request for keys was served without an owner, or was sent on because its session needs one.
+	UnownedServed
+	UnownedPassedOn
 	outcomeCount
 )
 

@@ -4,6 +4,7 @@ import (
 	"fmt"
 
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/internal/wire/kv"
 	"github.com/baton-cluster/baton/store/state"
 	"github.com/baton-cluster/baton/worker/handler"
 	"github.com/baton-cluster/baton/worker/ingress"
@@ -117,6 +118,8 @@ func (b *batch) prepareExternalCall(r *request) {
 func (b *batch) checkKey(r *request) {
 	x := r.external
 	switch first, code := b.lookUpKey(x.keyed); {
+	case code == wire.Code_TOO_MANY_KEYS && (r.method == kv.MethodDelete || r.method == kv.MethodUpdate):
+		x.isNew = true // the log lets a deletion pass
 	case code != wire.Code_OK:
 		r.outcome = &wire.Reply{Seq: r.seq, Code: code, Message: handler.RefusalMessage(code)}
 	case first != nil:

@@ -100,8 +100,12 @@ func (c *counters) countKeyOutcome(r *request, res *wire.Result, err error) {
 	if r.external == nil || r.external.keyed == nil {
 		return
 	}
-	switch code := cmp.Or(wire.CodeOf(err), res.GetReply().GetCode()); {
-	case err == nil && res.GetReply().GetReplayed():
+	c.countKeyReply(cmp.Or(wire.CodeOf(err), res.GetReply().GetCode()), err == nil && res.GetReply().GetReplayed())
+}
+
+func (c *counters) countKeyReply(code wire.Code, isReplayed bool) {
+	switch {
+	case isReplayed:
 		c.add(KeyReplayed)
 	case code == wire.Code_IDEMPOTENCY_KEY_REUSED:
 		c.add(KeyReused)

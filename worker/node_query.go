@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/internal/wire/kv"
 	"github.com/baton-cluster/baton/store/state"
 	"github.com/baton-cluster/baton/worker/handler"
 )
@@ -62,8 +63,10 @@ func (q nodeQuery) bindAndRun(ctx context.Context) (*wire.CallResp, error) {
 	return resp, nil
 }
 
-// isUse reports whether the query restarts its session's TTL. An operator's inspection does not.
-func (q nodeQuery) isUse(rd *read) bool { return rd.refusal == nil && !q.req.isNodesRead() }
+// isUse reports whether the query restarts its session's TTL. An operator's inspection does not, nor does a peek.
+func (q nodeQuery) isUse(rd *read) bool {
+	return rd.refusal == nil && !q.req.isNodesRead() && q.req.method != kv.MethodPeek
+}
 
 // reserveMemory reports whether the session may be active for the query. If so, the caller must activate it.
 func (q nodeQuery) reserveMemory() (ok bool) {
@@ -190,7 +193,7 @@ func (q nodeQuery) run(rd *read) (*wire.CallResp, error) {
 // The query names only a session id. If the session may have ended, another session may have that id at another owner.
 // The replica must then also show that this session still exists.
 func (q nodeQuery) confirm(ctx context.Context, rd *read) bool {
-	if q.mayHaveEnded(rd.act) {
+	if q.mayHaveEnded(rd.act, rd.state.attributes) {
 		position, ok := q.w.proposeMarker(ctx, rd.act.owner)
 		return ok && q.w.cfg.WaitApplied(ctx, position>>state.PositionBits) == nil &&
 			q.w.router.LocalLocation(q.sum.ID).Life().IsSameSession(rd.act.life)
@@ -203,12 +206,14 @@ func (q nodeQuery) confirm(ctx context.Context, rd *read) bool {
 }
 
 // mayHaveEnded reports whether the session could have ended in a log entry that the local replica has not applied. That
-// is possible if its Close was proposed, or if its TTL is nearly over.
-func (q nodeQuery) mayHaveEnded(act *activation) (may bool) {
+// is possible if its Close was proposed, or if its time is nearly over. read has the attributes that the query has seen,
+// which may give the session less time than those in the replica.
+func (q nodeQuery) mayHaveEnded(act *activation, read wire.Attributes) (may bool) {
 	nowUS := q.w.cfg.LogTime()
 	q.w.cfg.View(func(st *state.Reader) {
 		s := st.Header(q.sum.ID)
 		may = mayHaveExpired(st, s, nowUS) || s.FirstEpoch != act.life.FirstEpoch
+		may = may || read.TTLUS < s.TTLUS || st.HasPassed(read.DeadlineUS, nowUS+expiryMarginUS)
 	})
 	return may || act.closeProposed.Load()
 }

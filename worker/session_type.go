@@ -51,7 +51,7 @@ func (w *Worker) isTypeAway(session string) (isAway bool) {
 // The answer must hold if this node's build lacks the type, while the type's app is away, and after a restore, when no
 // worker remembers that app. So a session that an app's token covers has a type, unless it still waits for a type to
 // create it.
-func (w *Worker) RefusesClose(session string, isNew bool, g *wire.Grant, p wire.Permission) (hasType bool) {
+func (w *Worker) RefusesClose(session string, isNew bool, g *wire.Grant, p wire.Permission) bool {
 	if p == wire.Permission_PERMISSION_INTERNAL {
 		return false
 	}
@@ -60,8 +60,12 @@ func (w *Worker) RefusesClose(session string, isNew bool, g *wire.Grant, p wire.
 	if g.GetLogin() != nil || t.IsKnown || wasCreatedByApp {
 		return true
 	}
-	w.cfg.View(func(st *state.Reader) { hasType = st.HasHadType(session) })
-	return hasType
+	return w.hasHadType(session)
+}
+
+func (w *Worker) hasHadType(session string) (hasHad bool) {
+	w.cfg.View(func(st *state.Reader) { hasHad = st.HasHadType(session) })
+	return hasHad
 }
 
 // refusesClose is Worker.RefusesClose for a client of an active session. s.mu is held.
@@ -101,7 +105,7 @@ func (s *session) rules() typeRules {
 // longerTTL returns the TTL of the session's type in microseconds if the next Write must raise the session's TTL to it,
 // and otherwise 0. s.mu is held.
 func (s *session) longerTTL() uint64 {
-	if ttlUS := s.rules().ttlUS; ttlUS > s.act.ttlUS {
+	if ttlUS := s.rules().ttlUS; ttlUS > s.act.attributes.TTLUS {
 		return ttlUS
 	}
 	return 0

@@ -23,6 +23,7 @@ import (
 	"github.com/baton-cluster/baton/worker/internal/locate"
 	"github.com/baton-cluster/baton/worker/internal/move"
 	"github.com/baton-cluster/baton/worker/internal/recent"
+	"github.com/baton-cluster/baton/worker/internal/unowned"
 	"github.com/baton-cluster/baton/worker/login"
 	"github.com/baton-cluster/baton/worker/room"
 )
@@ -184,6 +185,7 @@ type Worker struct {
 	ingress      *ingress.Server
 	router       *locate.Router
 	logins       *login.Service
+	unowned      *unowned.Server
 	successors   successors
 	disconnected disconnectedClients
 	departures   departures
@@ -242,6 +244,7 @@ func New(cfg Config) *Worker {
 		stallBegan: newBroadcast(),
 	}
 	w.app.AwaitsJumpAfterRestore = w.awaitsJumpAfterRestore
+	w.app.HasHadType = w.hasHadType
 	w.ctx, w.cancel = context.WithCancel(context.Background())
 	w.renewals.w = w
 	w.turns = workTurns{held: map[string]int{}, waiting: map[string][]*turnWaiter{}}
@@ -274,6 +277,7 @@ func New(cfg Config) *Worker {
 		Rand:         cfg.Rand,
 		Spawn:        w.spawn,
 	})
+	w.unowned = w.newUnownedServer()
 	w.logins = login.New(login.Config{
 		Self:   cfg.ID,
 		View:   cfg.View,

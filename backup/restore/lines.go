@@ -117,6 +117,7 @@ func (p *parser) readObject(line int) error {
 	missing := map[any]any{
 		"id": &s.ID, "identity": &s.Identity, "ttl_s": &own.TTLS, "shared": &own.Shared, "state_version": &own.StateVersion,
 		"new": &s.IsNew, "data": s, "consistent": &consistent, "complete": &complete, "sessions": &sessions,
+		"user": &s.User, "deadline_us": &s.DeadlineUS,
 	}
 	for p.json.More() {
 		name, err := p.json.Token()
@@ -164,10 +165,7 @@ func (s *Session) setOptions(own, defaults Defaults) error {
 	if *ttlS == ttlNever {
 		s.TTLUS = wire.TTLNeverUS
 	}
-	if !wire.IsValidTTL(s.TTLUS) {
-		return wire.ErrBadTTL
-	}
-	return nil
+	return wire.Attributes{User: s.User, TTLUS: s.TTLUS, DeadlineUS: s.DeadlineUS}.Check()
 }
 
 func microseconds(seconds float64) uint64 { return uint64(min(max(math.Round(seconds*1e6), 0), 1<<62)) }

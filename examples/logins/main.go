@@ -1,9 +1,8 @@
 // Command logins is a web server that keeps its users' logins in Baton, through github.com/alexedwards/scs.
-// docs/guides/go-web-servers.md shows how to run it.
+// docs/guides/web-servers.md shows how to run it.
 package main
 
 import (
-	"cmp"
 	"flag"
 	"fmt"
 	"log"
@@ -14,6 +13,7 @@ import (
 	"github.com/alexedwards/scs/v2"
 
 	"github.com/baton-cluster/baton/backend"
+	"github.com/baton-cluster/baton/backend/scsstore"
 )
 
 func main() {
@@ -23,14 +23,20 @@ func main() {
 	if err != nil {
 		log.Fatalf("check BATON_NODES and BATON_TOKEN: %v", err)
 	}
-	secret := cmp.Or(os.Getenv("LOGIN_SECRET"), os.Getenv("BATON_TOKEN")) // without the first, a new token ends all logins
-	log.Fatal(http.ListenAndServe(*addr, newSite(client, secret)))
+	logins := scs.New()
+	store, err := scsstore.New(logins, scsstore.Config{Client: client, Secret: os.Getenv("LOGIN_SECRET"), User: userOf})
+	if err != nil {
+		log.Fatalf("check LOGIN_SECRET: %v", err)
+	}
+	log.Fatal(http.ListenAndServe(*addr, store.LoadAndSave(newSite(logins))))
 }
 
-func newSite(client *backend.Client, secret string) http.Handler {
-	logins := scs.New()
-	logins.Store = Store{Client: client, TTL: logins.Lifetime, Secret: secret}
+func userOf(values map[string]any) string {
+	user, _ := values["user"].(string)
+	return user
+}
 
+func newSite(logins *scs.SessionManager) http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("POST /login", func(w http.ResponseWriter, r *http.Request) {
 		// A real site checks the user's password here.
@@ -53,5 +59,5 @@ func newSite(client *backend.Client, secret string) http.Handler {
 		}
 		fmt.Fprintln(w, "hello,", user)
 	})
-	return http.NewCrossOriginProtection().Handler(logins.LoadAndSave(mux))
+	return http.NewCrossOriginProtection().Handler(mux)
 }

@@ -2,9 +2,13 @@ package database
 
 import (
 	"bytes"
+	"math/rand/v2"
 	"sync"
+	"sync/atomic"
 
 	"github.com/tidwall/btree"
+
+	"github.com/baton-cluster/baton/store/table"
 )
 
 // spanOverheadBytes is the memory that a span takes beside its keys and value.
@@ -17,27 +21,34 @@ type span struct {
 	value     []byte // of that key
 }
 
+func (s *span) size() int { return len(s.from) + len(s.end) + len(s.value) + spanOverheadBytes }
+
 func (s *span) lastKey() []byte { return s.end[: len(s.end)-1 : len(s.end)-1] }
 
 // cache remembers what was read from pebble, also which ranges were empty. It may be wrong about the keys of frozen
-// layers, which hide them, so it is reset when such a layer is dropped (D1).
+// layers, which hide them, so it forgets those keys before such a layer is dropped (D1).
 type cache struct {
 	mu              sync.Mutex
-	spans           *btree.BTreeG[*span] // by end
+	spans           *btree.BTreeG[*span] // by end. They do not overlap
 	probe           span
 	bytes, bytesMax int
 	probed          [256]bool // see isFirstMiss
 	probedEnd       [256]bool // see isFirstAbsentKey
+	victims         rand.PCG
+	// writeBacks counts the changes of pebble. What was read before one must not be added after it.
+	writeBacks atomic.Uint64
 }
 
 func (c *cache) reset() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
 	c.spans = btree.NewBTreeGOptions(func(a, b *span) bool { return bytes.Compare(a.end, b.end) < 0 }, btree.Options{NoLocks: true})
 	c.bytes = 0
 	clear(c.probed[:])
 	clear(c.probedEnd[:])
 }
 
-// isFirstMiss reports true once for each table after a reset.
+// isFirstMiss reports true once for each table after a reset or a write-back.
 func (c *cache) isFirstMiss(table byte) bool { return c.setOnce(&c.probed[table]) }
 
 // isFirstAbsentKey is like isFirstMiss, for the misses of keys that pebble does not have either.
@@ -99,20 +110,52 @@ func (c *cache) first(from, to []byte) (key, value []byte, found bool) {
 	return nil, nil, true
 }
 
-// add adds a span in place of those that end within it. A full cache is emptied first.
-func (c *cache) add(s span) {
-	size := len(s.from) + len(s.end) + len(s.value) + spanOverheadBytes
-	if size > c.bytesMax/8 {
+// add adds a span in place of those that it overlaps. writeBacks is the value of c.writeBacks before pebble was read. A full
+// cache drops spans at random, which costs a hit nothing.
+func (c *cache) add(s span, writeBacks uint64) {
+	if s.size() > c.bytesMax/32 {
 		return
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.bytes+size > c.bytesMax {
-		c.reset()
+	if writeBacks != c.writeBacks.Load() {
+		return
 	}
-	for inner := c.after(s.from); inner != nil && bytes.Compare(inner.end, s.end) < 0; inner = c.after(s.from) {
-		c.spans.Delete(inner)
+	c.remove(s.from, s.end)
+	for c.bytes += s.size(); c.bytes > c.bytesMax; {
+		victim, _ := c.spans.DeleteAt(int(c.victims.Uint64() % uint64(c.spans.Len())))
+		c.bytes -= victim.size()
 	}
 	c.spans.Set(&s)
-	c.bytes += size
+}
+
+// remove drops the spans that overlap [from, to). A nil to is no bound. c.mu is held.
+func (c *cache) remove(from, to []byte) {
+	for s := c.after(from); s != nil && (to == nil || bytes.Compare(s.from, to) < 0); s = c.after(from) {
+		c.spans.Delete(s)
+		c.bytes -= s.size()
+	}
+}
+
+// forget drops what the cache knows about the keys of a layer that pebble has just got. Reads go on meanwhile.
+func (c *cache) forget(l *layer) {
+	c.writeBacks.Add(1)
+	remove := func(from, to []byte) {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		c.remove(from, to)
+	}
+	var next []byte
+	l.frozenRows.Scan(nil, nil, func(key, _ []byte) bool {
+		next = append(append(next[:0], key...), 0)
+		remove(key, next)
+		return true
+	})
+	for _, prefix := range l.discarded {
+		remove(prefix, table.Key(prefix).PrefixEnd())
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	clear(c.probed[:])
+	clear(c.probedEnd[:])
 }

@@ -22,10 +22,10 @@ type Config struct {
 	Path string // of the directory
 	FS   vfs.FS // nil: the operating system's files
 
-	// CacheBytes bounds the cached blocks of pebble's files.
+	// CacheBytes bounds the caches. One half is for the blocks of pebble's files, and the other for rows.
 	CacheBytes int
 	// ChangedBytes is the size at which the changed rows are written back. The default is a quarter of CacheBytes, and
-	// at most 16 MiB. Changed rows, their batch and the cache of rows take up to five times as much memory.
+	// at most 16 MiB. Changed rows and their batch take up to five times as much memory.
 	ChangedBytes int
 
 	// OnFailure is called when a write has failed. The database still serves, but only from memory, so the node must

@@ -58,7 +58,7 @@ func Open(d *Dir, from *Checkpoint) (_ *DB, err error) {
 	db := &DB{dir: d, queue: make(chan *layer, frozenMax), compacted: make(chan struct{}, 1)}
 	db.running, db.stop = context.WithCancel(context.Background())
 	db.stopped = db.running.Done()
-	db.cache.bytesMax = d.cfg.ChangedBytes / 2
+	db.cache.bytesMax = d.cfg.CacheBytes / 2
 	db.cache.reset()
 	db.beginLayer()
 	if db.pebble, err = db.openInstance(from); err != nil {
@@ -158,8 +158,9 @@ func (db *DB) getBelow(layers []table.Source, key []byte) ([]byte, bool) {
 		value, exists, found = db.cache.get(key)
 	}
 	if !found {
+		writeBacks := db.cache.writeBacks.Load()
 		value, exists = db.read(db.pebble, key)
-		db.cache.add(span{from: bytes.Clone(key), end: table.Key(key).Next(), value: value, endsInKey: exists})
+		db.cache.add(span{from: bytes.Clone(key), end: table.Key(key).Next(), value: value, endsInKey: exists}, writeBacks)
 		if !exists {
 			db.probeEnd(key)
 		}
@@ -190,6 +191,7 @@ func (db *DB) probeEnd(key []byte) {
 		return
 	}
 	db.counters.reads.Add(1)
+	writeBacks := db.cache.writeBacks.Load()
 	iter, err := db.pebble.NewIter(&pebble.IterOptions{LowerBound: empty.from, UpperBound: empty.end})
 	if err != nil {
 		db.abort(err)
@@ -200,7 +202,7 @@ func (db *DB) probeEnd(key []byte) {
 	if err := iter.Close(); err != nil { // it also returns the error of Last
 		db.abort(err)
 	}
-	db.cache.add(empty)
+	db.cache.add(empty, writeBacks)
 }
 
 // Scan implements table.Source.

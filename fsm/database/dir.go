@@ -41,7 +41,7 @@ func OpenDir(cfg Config) (*Dir, error) {
 	if err := d.syncDir(d.fs.PathDir(cfg.Path)); err != nil {
 		return nil, err
 	}
-	d.blocks = pebble.NewCache(int64(cfg.CacheBytes))
+	d.blocks = pebble.NewCache(int64(cfg.CacheBytes / 2))
 	return d, nil
 }
 

@@ -101,6 +101,7 @@ type cursor struct {
 	iter       *pebble.Iterator
 	key, value []byte // key is nil at the end
 	cached     int
+	writeBacks uint64 // of the cache, before iter was opened
 }
 
 // advance moves to the first key at or after from. After the first call, from directly follows the present key.
@@ -109,6 +110,7 @@ func (c *cursor) advance(from []byte) {
 		if c.advanceInCache(from) || c.db.probe(from) && c.advanceInCache(from) {
 			return
 		}
+		c.writeBacks = c.cache.writeBacks.Load()
 	}
 	if err := c.read(from); err != nil {
 		c.close()
@@ -118,9 +120,9 @@ func (c *cursor) advance(from []byte) {
 		return
 	}
 	if c.key != nil {
-		c.cache.add(span{from: bytes.Clone(from), end: table.Key(c.key).Next(), value: c.value, endsInKey: true})
+		c.cache.add(span{from: bytes.Clone(from), end: table.Key(c.key).Next(), value: c.value, endsInKey: true}, c.writeBacks)
 	} else if c.to != nil {
-		c.cache.add(span{from: bytes.Clone(from), end: bytes.Clone(c.to)})
+		c.cache.add(span{from: bytes.Clone(from), end: bytes.Clone(c.to)}, c.writeBacks)
 	}
 }
 

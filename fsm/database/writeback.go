@@ -82,9 +82,9 @@ func (db *DB) dropWrittenLayers() {
 		if next := db.frozen[0].renewed; next != nil {
 			db.retired.Go(db.pebble.release) // it deletes files, and the caller holds the state's lock
 			db.pebble = next
+			db.cache.reset() // the former instance has not got the later layers
 		}
 		db.frozen = slices.Delete(db.frozen, 0, 1)
-		db.cache.reset()
 		db.listLayers()
 	}
 }
@@ -105,6 +105,7 @@ func (db *DB) writeBackLayers() {
 				db.fail(err)
 				return
 			}
+			db.cache.forget(l)
 			db.counters.writeBacks.Add(1)
 			close(l.written)
 		case <-db.stopped:

@@ -51,6 +51,7 @@ func statusOf(code wire.Code) int {
 		wire.Code_TASK_RUNNING,
 		wire.Code_WAIT_ENDED,
 		wire.Code_OTHER_WAIT,
+		wire.Code_CONDITION_FAILED,
 		wire.Code_SESSION_EXISTS,
 		wire.Code_INBOX_FULL:
 		return http.StatusConflict

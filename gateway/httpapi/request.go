@@ -49,6 +49,8 @@ var sessionRoutes = []route{
 	{http.MethodPost, "/queries/*", "query", mayListen, false, (*exchange).serveQuery},
 	{http.MethodPut, "", labelOpen, mayClose, false, (*exchange).serveOpen},
 	{http.MethodDelete, "", "close", mayClose, false, (*exchange).serveClose},
+	{http.MethodGet, "/keys", "keys_get", mayListen, false, (*exchange).serveGetKeys},
+	{http.MethodPost, "/keys", "keys_update", mayCall, true, (*exchange).serveUpdateKeys},
 	{http.MethodGet, "/keys/*", "key_get", mayListen, false, (*exchange).serveGetKey},
 	{http.MethodPut, "/keys/*", "key_put", mayCall, true, (*exchange).servePutKey},
 	{http.MethodDelete, "/keys/*", "key_delete", mayCall, true, (*exchange).serveDeleteKey},

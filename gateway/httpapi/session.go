@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/internal/wire/kv"
 	"github.com/baton-cluster/baton/worker/admission"
 	"github.com/baton-cluster/baton/worker/backend"
 	"github.com/baton-cluster/baton/worker/ingress"
@@ -25,13 +26,15 @@ func (t *ttlOption) UnmarshalJSON(text []byte) error {
 	case string(text) == "null":
 	case string(text) == `"never"`:
 		*t = ttlOption(wire.TTLNever)
-	case err != nil || seconds > uint64(wire.TTLMax.Seconds()):
+	case err != nil:
 		*t = -1
 	default:
 		*t = ttlOption(time.Duration(seconds) * time.Second)
 	}
 	return nil
 }
+
+func (t ttlOption) microseconds() uint64 { return uint64(time.Duration(max(t, 0)).Microseconds()) }
 
 // parseOpenOptions decodes the body of PUT /v1/sessions/ID.
 func parseOpenOptions(session string, body []byte) (backend.SessionOptions, error) {
@@ -44,7 +47,7 @@ func parseOpenOptions(session string, body []byte) (backend.SessionOptions, erro
 	err := decodeOptions(body, &o)
 	switch {
 	case err != nil:
-	case o.TTL < 0:
+	case o.TTL != 0 && !wire.IsValidTTL(o.TTL.microseconds()):
 		err = wire.Errorf(wire.Code_BAD_REQUEST, `ttl_s is 1 to %.0f, or "never"`, wire.TTLMax.Seconds())
 	case len(o.Identity) > wire.IdentityBytesMax:
 		err = wire.Errorf(wire.Code_BAD_REQUEST, "an identity has at most %d bytes", wire.IdentityBytesMax)
@@ -206,6 +209,31 @@ func (x *exchange) serveQuery() error {
 func (x *exchange) call(method string, payload []byte) ([]byte, error) {
 	req := backend.Request{Session: x.session, Method: method, Payload: payload, Key: x.key, Caller: x.who.external()}
 	req.WillOpen = x.mayOpen()
+	resp, err := x.sendCall(req)
+	if x.key != "" && isFinalRefusal(err) && !resp.IsErrorRecorded {
+		record := &wire.RecordRefusal{Key: x.keyOfCall(req.Caller, method, payload), Message: wire.AsError(err).Message}
+		resp.Payload, err = x.recordRefusal(record, err)
+	}
+	x.setRetryAfter(err)
+	x.nameOwner(resp)
+	if resp.Replayed {
+		x.w.Header()["Idempotent-Replayed"] = valueTrue
+	}
+	if u := x.chargeReply(resp.Payload); u.Bytes > 0 { // the call has taken effect, so no limit refuses its reply
+		x.addUsage(u)
+	}
+	return resp.Payload, err
+}
+
+// sendCall has the leader run a call if the session needs no owner for it, and otherwise the owner.
+func (x *exchange) sendCall(req backend.Request) (backend.Response, error) {
+	if kv.IsWrite(req.Method) {
+		resp, done, err := x.api.cfg.Sessions.TryUnowned(x.ctx, &req)
+		x.key = req.Key
+		if done {
+			return resp, err
+		}
+	}
 	var resp backend.Response
 	err := x.withSession(func() (err error) {
 		resp, err = x.api.cfg.Sessions.CallAs(x.ctx, req)
@@ -218,32 +246,27 @@ func (x *exchange) call(method string, payload []byte) ([]byte, error) {
 		}
 		return err
 	})
-	if x.key != "" && isFinalRefusal(err) && !resp.IsErrorRecorded {
-		record := &wire.RecordRefusal{Key: x.keyOfCall(req.Caller, method, payload), Message: wire.AsError(err).Message}
-		resp.Payload, err = x.recordRefusal(record, err)
+	return resp, err
+}
+
+// sendQuery is sendCall for a query.
+func (x *exchange) sendQuery(req backend.Request) (backend.Response, error) {
+	if kv.IsRead(req.Method) {
+		if resp, done, err := x.api.cfg.Sessions.TryUnowned(x.ctx, &req); done {
+			return resp, err
+		}
 	}
-	x.setRetryAfter(err)
-	x.nameOwner(resp.Owner)
-	if resp.Replayed {
-		x.w.Header()["Idempotent-Replayed"] = valueTrue
-	}
-	if u := x.chargeReply(resp.Payload); u.Bytes > 0 { // the call has taken effect, so no limit refuses its reply
-		x.addUsage(u)
-	}
-	return resp.Payload, err
+	return x.api.cfg.Sessions.QueryAs(x.ctx, req)
 }
 
 // query runs a read-only method, and sets the header Baton-Last-Push.
 func (x *exchange) query(method string, payload []byte) ([]byte, error) {
-	resp, err := x.api.cfg.Sessions.QueryAs(
-		x.ctx,
-		backend.Request{Session: x.session, Method: method, Payload: payload, Caller: x.who.external()},
-	)
+	resp, err := x.sendQuery(backend.Request{Session: x.session, Method: method, Payload: payload, Caller: x.who.external()})
+	x.nameOwner(resp)
 	if err != nil {
 		x.setRetryAfter(err)
 		return nil, err
 	}
-	x.nameOwner(resp.Owner)
 	x.w.Header()["Baton-Last-Push"] = []string{resp.LastPush.String()}
 	if u := x.chargeReply(resp.Payload); u.Bytes > 0 {
 		err = x.reserve(u)
@@ -254,19 +277,26 @@ func (x *exchange) query(method string, payload []byte) ([]byte, error) {
 	return resp.Payload, err
 }
 
-// These headers have the id of the node that responds, and the id of the session's owner.
+// These headers have the id of the node that responds, and that of the session's owner or, if it needs none, of its
+// cell's leader.
 const (
-	headerNode  = "Baton-Node"
-	headerOwner = "Baton-Owner"
+	headerNode   = "Baton-Node"
+	headerOwner  = "Baton-Owner"
+	headerLeader = "Baton-Leader"
 )
 
 // nameOwner tells a back end which node owns the session, so that its next request needs no relay. The headers have ids
 // and no address, so a response can never direct the back end's token to an address that its operator has not chosen.
-func (x *exchange) nameOwner(id string) {
-	if x.who.token != nil && id != "" {
-		h := x.w.Header()
-		h[headerNode] = []string{x.api.cfg.NodeID}
-		h[headerOwner] = []string{id}
+func (x *exchange) nameOwner(resp backend.Response) {
+	if x.who.token == nil || resp.Owner == "" {
+		return
+	}
+	h := x.w.Header()
+	h[headerNode] = []string{x.api.cfg.NodeID}
+	if resp.IsAsleep {
+		h[headerLeader] = []string{resp.Owner}
+	} else {
+		h[headerOwner] = []string{resp.Owner}
 	}
 }
 

@@ -147,6 +147,7 @@ const (
 	Code_UNKNOWN_ROUTE     Code = 391 // the API has no such path, or the path has no such HTTP method
 	Code_REQUEST_TOO_LARGE Code = 392
 	Code_REQUEST_TIMEOUT   Code = 393 // the request's body did not arrive in time
+	Code_CONDITION_FAILED  Code = 394 // the session has another user or version than an update requires
 	Code_QUOTA_EXCEEDED    Code = 340 // of the client's identity, or of its address
 	// Access.
 	Code_PERMISSION_DENIED Code = 341 // the client's permission does not include the request
@@ -296,6 +297,7 @@ var (
 		391: "UNKNOWN_ROUTE",
 		392: "REQUEST_TOO_LARGE",
 		393: "REQUEST_TIMEOUT",
+		394: "CONDITION_FAILED",
 		340: "QUOTA_EXCEEDED",
 		341: "PERMISSION_DENIED",
 		342: "REVOKED",
@@ -432,6 +434,7 @@ var (
 		"UNKNOWN_ROUTE":          391,
 		"REQUEST_TOO_LARGE":      392,
 		"REQUEST_TIMEOUT":        393,
+		"CONDITION_FAILED":       394,
 		"QUOTA_EXCEEDED":         340,
 		"PERMISSION_DENIED":      341,
 		"REVOKED":                342,
@@ -614,7 +617,7 @@ const file_wire_code_proto_rawDesc = "" +
 	"\rREASON_FAILED\x10\x01\x12\x14\n" +
 	"\x10REASON_CANCELLED\x10\x02\x12\x0f\n" +
 	"\vREASON_LOST\x10\x03\x12\x13\n" +
-	"\x0fREASON_TOO_SLOW\x10\x04*\xad\x14\n" +
+	"\x0fREASON_TOO_SLOW\x10\x04*\xc4\x14\n" +
 	"\x04Code\x12\x06\n" +
 	"\x02OK\x10\x00\x12\x13\n" +
 	"\x0fUNKNOWN_SESSION\x10\x01\x12\x12\n" +
@@ -731,7 +734,8 @@ const file_wire_code_proto_rawDesc = "" +
 	"\rKEY_NOT_FOUND\x10\x86\x03\x12\x12\n" +
 	"\rUNKNOWN_ROUTE\x10\x87\x03\x12\x16\n" +
 	"\x11REQUEST_TOO_LARGE\x10\x88\x03\x12\x14\n" +
-	"\x0fREQUEST_TIMEOUT\x10\x89\x03\x12\x13\n" +
+	"\x0fREQUEST_TIMEOUT\x10\x89\x03\x12\x15\n" +
+	"\x10CONDITION_FAILED\x10\x8a\x03\x12\x13\n" +
 	"\x0eQUOTA_EXCEEDED\x10\xd4\x02\x12\x16\n" +
 	"\x11PERMISSION_DENIED\x10\xd5\x02\x12\f\n" +
 	"\aREVOKED\x10\xd6\x02\x12\x0f\n" +

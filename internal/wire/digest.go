@@ -67,11 +67,20 @@ func Digest(w *Write) uint64 {
 	if us := w.GetTtlUs(); us != 0 {
 		writeUint(d, us)
 	}
+	if a := w.GetAttributes(); a != nil {
+		writeAttributes(d, a)
+	}
 	r := w.GetReply()
 	writeUint(d, uint64(r.GetCode()))
 	writeString(d, r.GetMessage())
 	writeBytes(d, r.GetPayload())
 	return d.Sum64()
+}
+
+func writeAttributes(d *xxhash.Digest, a *SessionAttributes) {
+	writeString(d, a.GetUser())
+	writeUint(d, a.GetTtlUs())
+	writeUint(d, a.GetDeadlineUs())
 }
 
 func writeCollectionChange(d *xxhash.Digest, c *CollectionChange) {

@@ -1,6 +1,7 @@
 package wire
 
 import (
+	"cmp"
 	"crypto/sha256"
 	"encoding/binary"
 	"time"
@@ -69,8 +70,17 @@ func NewKeyedOpen(session string, caller *ExternalCaller, key string) *KeyedCall
 
 // NonceOfKey returns the nonce of an open that has an idempotency key.
 func NonceOfKey(session string, caller *ExternalCaller, key string) []byte {
-	k := NewKeyedCall(session, &NodeCall{Caller: caller, Key: key})
+	return NewKeyedCall(session, &NodeCall{Caller: caller, Key: key}).Nonce()
+}
+
+// Nonce returns the nonce of a session that the request opens.
+func (k *KeyedCall) Nonce() []byte {
 	return binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(nil, k.KeyHigh), k.KeyLow)
+}
+
+// Record returns the idempotency key under which the Write records its reply, or nil.
+func (w *Write) Record() *KeyedCall {
+	return cmp.Or(w.GetNode().GetRecord(), w.GetUnowned().GetRecord())
 }
 
 // OverdraftBytes returns how many bytes of records the deletions of the call's credential may store beyond the budgets.

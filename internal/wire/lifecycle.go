@@ -1,6 +1,7 @@
 package wire
 
 import (
+	"cmp"
 	"fmt"
 	"hash/crc32"
 	"strings"
@@ -11,7 +12,7 @@ func (w *Write) TTLAfter(ttlUS uint64) uint64 {
 	if w.GetTtlUs() != 0 && w.GetHook().GetShortenTtl() {
 		return w.GetTtlUs()
 	}
-	return max(ttlUS, w.GetTtlUs())
+	return max(cmp.Or(w.GetAttributes().GetTtlUs(), ttlUS), w.GetTtlUs())
 }
 
 // generatedMark precedes the part of a typed id that derives from a nonce.

@@ -4277,6 +4277,7 @@ type Write struct {
 	//	*Write_Timer
 	//	*Write_Delivery
 	//	*Write_Hook
+	//	*Write_Unowned
 	Origin isWrite_Origin `protobuf_oneof:"origin"`
 	// Every Write names the state that its handler saw, and is refused with SEQ_MISMATCH on any other state (R1). That is
 	// the state with the change position seen or, if follows is set, the state that the preceding command of the
@@ -4303,6 +4304,8 @@ type Write struct {
 	// ttl_us is the TTL of the session's type, or 0. The session gets it if it is longer than its own, or if
 	// HookOrigin.shorten_ttl is set.
 	TtlUs uint64 `protobuf:"varint,50,opt,name=ttl_us,json=ttlUs,proto3" json:"ttl_us,omitempty"`
+	// attributes, if set, replaces those of the session.
+	Attributes *SessionAttributes `protobuf:"bytes,22,opt,name=attributes,proto3" json:"attributes,omitempty"`
 	// user is the user or the anonymous address for whom the handler ran; see CallerKey.Encode. It serves only for
 	// accounting. If that user has opened the session, by_opener is set instead.
 	User          []byte `protobuf:"bytes,19,opt,name=user,proto3" json:"user,omitempty"`
@@ -4404,6 +4407,15 @@ func (x *Write) GetHook() *HookOrigin {
 	if x != nil {
 		if x, ok := x.Origin.(*Write_Hook); ok {
 			return x.Hook
+		}
+	}
+	return nil
+}
+
+func (x *Write) GetUnowned() *UnownedOrigin {
+	if x != nil {
+		if x, ok := x.Origin.(*Write_Unowned); ok {
+			return x.Unowned
 		}
 	}
 	return nil
@@ -4528,6 +4540,13 @@ func (x *Write) GetTtlUs() uint64 {
 	return 0
 }
 
+func (x *Write) GetAttributes() *SessionAttributes {
+	if x != nil {
+		return x.Attributes
+	}
+	return nil
+}
+
 func (x *Write) GetUser() []byte {
 	if x != nil {
 		return x.User
@@ -4566,6 +4585,10 @@ type Write_Hook struct {
 	Hook *HookOrigin `protobuf:"bytes,11,opt,name=hook,proto3,oneof"`
 }
 
+type Write_Unowned struct {
+	Unowned *UnownedOrigin `protobuf:"bytes,21,opt,name=unowned,proto3,oneof"`
+}
+
 func (*Write_Client) isWrite_Origin() {}
 
 func (*Write_Node) isWrite_Origin() {}
@@ -4575,6 +4598,172 @@ func (*Write_Timer) isWrite_Origin() {}
 func (*Write_Delivery) isWrite_Origin() {}
 
 func (*Write_Hook) isWrite_Origin() {}
+
+func (*Write_Unowned) isWrite_Origin() {}
+
+// UnownedOrigin is a back end's call of a built-in key method in a sleeping session, which stays asleep. Its Write has
+// neither an epoch nor an owner, and no effects but changes and attributes.
+type UnownedOrigin struct {
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Record *KeyedCall             `protobuf:"bytes,1,opt,name=record,proto3" json:"record,omitempty"` // as in NodeOrigin, but required
+	// open is set if the method has found no session. The Write then opens one, and is refused with SEQ_MISMATCH if there is one.
+	Open          *UnownedOpen `protobuf:"bytes,2,opt,name=open,proto3" json:"open,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *UnownedOrigin) Reset() {
+	*x = UnownedOrigin{}
+	mi := &file_wire_log_proto_msgTypes[28]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UnownedOrigin) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UnownedOrigin) ProtoMessage() {}
+
+func (x *UnownedOrigin) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[28]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *UnownedOrigin) GetRecord() *KeyedCall {
+	if x != nil {
+		return x.Record
+	}
+	return nil
+}
+
+func (x *UnownedOrigin) GetOpen() *UnownedOpen {
+	if x != nil {
+		return x.Open
+	}
+	return nil
+}
+
+// UnownedOpen describes a session that begins asleep. It has no secret. The fields are as in SessionRow.
+type UnownedOpen struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Token         string                 `protobuf:"bytes,1,opt,name=token,proto3" json:"token,omitempty"`
+	StateVersion  uint32                 `protobuf:"varint,2,opt,name=state_version,json=stateVersion,proto3" json:"state_version,omitempty"`
+	IsNew         bool                   `protobuf:"varint,3,opt,name=is_new,json=isNew,proto3" json:"is_new,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *UnownedOpen) Reset() {
+	*x = UnownedOpen{}
+	mi := &file_wire_log_proto_msgTypes[29]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UnownedOpen) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UnownedOpen) ProtoMessage() {}
+
+func (x *UnownedOpen) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[29]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *UnownedOpen) GetToken() string {
+	if x != nil {
+		return x.Token
+	}
+	return ""
+}
+
+func (x *UnownedOpen) GetStateVersion() uint32 {
+	if x != nil {
+		return x.StateVersion
+	}
+	return 0
+}
+
+func (x *UnownedOpen) GetIsNew() bool {
+	if x != nil {
+		return x.IsNew
+	}
+	return false
+}
+
+// SessionAttributes is what a back end can change in a session without a type, besides its keys.
+type SessionAttributes struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// user is the user whose login the session is, or empty. Unlike an opener, that user has no rights and pays nothing.
+	User  string `protobuf:"bytes,1,opt,name=user,proto3" json:"user,omitempty"`
+	TtlUs uint64 `protobuf:"varint,2,opt,name=ttl_us,json=ttlUs,proto3" json:"ttl_us,omitempty"`
+	// deadline_us is the Unix time in microseconds at which the session ends even if it is in use, or 0.
+	DeadlineUs    uint64 `protobuf:"varint,3,opt,name=deadline_us,json=deadlineUs,proto3" json:"deadline_us,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SessionAttributes) Reset() {
+	*x = SessionAttributes{}
+	mi := &file_wire_log_proto_msgTypes[30]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SessionAttributes) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SessionAttributes) ProtoMessage() {}
+
+func (x *SessionAttributes) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[30]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *SessionAttributes) GetUser() string {
+	if x != nil {
+		return x.User
+	}
+	return ""
+}
+
+func (x *SessionAttributes) GetTtlUs() uint64 {
+	if x != nil {
+		return x.TtlUs
+	}
+	return 0
+}
+
+func (x *SessionAttributes) GetDeadlineUs() uint64 {
+	if x != nil {
+		return x.DeadlineUs
+	}
+	return 0
+}
 
 // Listing is how a session appears in the lists of its tags. One without tags is not stored.
 type Listing struct {
@@ -4588,7 +4777,7 @@ type Listing struct {
 
 func (x *Listing) Reset() {
 	*x = Listing{}
-	mi := &file_wire_log_proto_msgTypes[28]
+	mi := &file_wire_log_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4600,7 +4789,7 @@ func (x *Listing) String() string {
 func (*Listing) ProtoMessage() {}
 
 func (x *Listing) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[28]
+	mi := &file_wire_log_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4646,7 +4835,7 @@ type ClientOrigin struct {
 
 func (x *ClientOrigin) Reset() {
 	*x = ClientOrigin{}
-	mi := &file_wire_log_proto_msgTypes[29]
+	mi := &file_wire_log_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4658,7 +4847,7 @@ func (x *ClientOrigin) String() string {
 func (*ClientOrigin) ProtoMessage() {}
 
 func (x *ClientOrigin) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[29]
+	mi := &file_wire_log_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4727,7 +4916,7 @@ type NodeOrigin struct {
 
 func (x *NodeOrigin) Reset() {
 	*x = NodeOrigin{}
-	mi := &file_wire_log_proto_msgTypes[30]
+	mi := &file_wire_log_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4739,7 +4928,7 @@ func (x *NodeOrigin) String() string {
 func (*NodeOrigin) ProtoMessage() {}
 
 func (x *NodeOrigin) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[30]
+	mi := &file_wire_log_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4811,7 +5000,7 @@ type TimerOrigin struct {
 
 func (x *TimerOrigin) Reset() {
 	*x = TimerOrigin{}
-	mi := &file_wire_log_proto_msgTypes[31]
+	mi := &file_wire_log_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4823,7 +5012,7 @@ func (x *TimerOrigin) String() string {
 func (*TimerOrigin) ProtoMessage() {}
 
 func (x *TimerOrigin) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[31]
+	mi := &file_wire_log_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4861,7 +5050,7 @@ type Delivery struct {
 
 func (x *Delivery) Reset() {
 	*x = Delivery{}
-	mi := &file_wire_log_proto_msgTypes[32]
+	mi := &file_wire_log_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4873,7 +5062,7 @@ func (x *Delivery) String() string {
 func (*Delivery) ProtoMessage() {}
 
 func (x *Delivery) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[32]
+	mi := &file_wire_log_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4919,7 +5108,7 @@ type HookOrigin struct {
 
 func (x *HookOrigin) Reset() {
 	*x = HookOrigin{}
-	mi := &file_wire_log_proto_msgTypes[33]
+	mi := &file_wire_log_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4931,7 +5120,7 @@ func (x *HookOrigin) String() string {
 func (*HookOrigin) ProtoMessage() {}
 
 func (x *HookOrigin) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[33]
+	mi := &file_wire_log_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5002,7 +5191,7 @@ type Message struct {
 
 func (x *Message) Reset() {
 	*x = Message{}
-	mi := &file_wire_log_proto_msgTypes[34]
+	mi := &file_wire_log_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5014,7 +5203,7 @@ func (x *Message) String() string {
 func (*Message) ProtoMessage() {}
 
 func (x *Message) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[34]
+	mi := &file_wire_log_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5145,7 +5334,7 @@ type MessageOpen struct {
 
 func (x *MessageOpen) Reset() {
 	*x = MessageOpen{}
-	mi := &file_wire_log_proto_msgTypes[35]
+	mi := &file_wire_log_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5157,7 +5346,7 @@ func (x *MessageOpen) String() string {
 func (*MessageOpen) ProtoMessage() {}
 
 func (x *MessageOpen) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[35]
+	mi := &file_wire_log_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5226,7 +5415,7 @@ type Member struct {
 
 func (x *Member) Reset() {
 	*x = Member{}
-	mi := &file_wire_log_proto_msgTypes[36]
+	mi := &file_wire_log_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5238,7 +5427,7 @@ func (x *Member) String() string {
 func (*Member) ProtoMessage() {}
 
 func (x *Member) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[36]
+	mi := &file_wire_log_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5295,7 +5484,7 @@ type MemberChange struct {
 
 func (x *MemberChange) Reset() {
 	*x = MemberChange{}
-	mi := &file_wire_log_proto_msgTypes[37]
+	mi := &file_wire_log_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5307,7 +5496,7 @@ func (x *MemberChange) String() string {
 func (*MemberChange) ProtoMessage() {}
 
 func (x *MemberChange) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[37]
+	mi := &file_wire_log_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5344,7 +5533,7 @@ type TimerID struct {
 
 func (x *TimerID) Reset() {
 	*x = TimerID{}
-	mi := &file_wire_log_proto_msgTypes[38]
+	mi := &file_wire_log_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5356,7 +5545,7 @@ func (x *TimerID) String() string {
 func (*TimerID) ProtoMessage() {}
 
 func (x *TimerID) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[38]
+	mi := &file_wire_log_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5404,7 +5593,7 @@ type Timer struct {
 
 func (x *Timer) Reset() {
 	*x = Timer{}
-	mi := &file_wire_log_proto_msgTypes[39]
+	mi := &file_wire_log_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5416,7 +5605,7 @@ func (x *Timer) String() string {
 func (*Timer) ProtoMessage() {}
 
 func (x *Timer) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[39]
+	mi := &file_wire_log_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5494,7 +5683,7 @@ type TimerChange struct {
 
 func (x *TimerChange) Reset() {
 	*x = TimerChange{}
-	mi := &file_wire_log_proto_msgTypes[40]
+	mi := &file_wire_log_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5506,7 +5695,7 @@ func (x *TimerChange) String() string {
 func (*TimerChange) ProtoMessage() {}
 
 func (x *TimerChange) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[40]
+	mi := &file_wire_log_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5592,7 +5781,7 @@ type Attempt struct {
 
 func (x *Attempt) Reset() {
 	*x = Attempt{}
-	mi := &file_wire_log_proto_msgTypes[41]
+	mi := &file_wire_log_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5604,7 +5793,7 @@ func (x *Attempt) String() string {
 func (*Attempt) ProtoMessage() {}
 
 func (x *Attempt) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[41]
+	mi := &file_wire_log_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5640,7 +5829,7 @@ type AttemptRef struct {
 
 func (x *AttemptRef) Reset() {
 	*x = AttemptRef{}
-	mi := &file_wire_log_proto_msgTypes[42]
+	mi := &file_wire_log_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5652,7 +5841,7 @@ func (x *AttemptRef) String() string {
 func (*AttemptRef) ProtoMessage() {}
 
 func (x *AttemptRef) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[42]
+	mi := &file_wire_log_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5708,7 +5897,7 @@ type TimerState struct {
 
 func (x *TimerState) Reset() {
 	*x = TimerState{}
-	mi := &file_wire_log_proto_msgTypes[43]
+	mi := &file_wire_log_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5720,7 +5909,7 @@ func (x *TimerState) String() string {
 func (*TimerState) ProtoMessage() {}
 
 func (x *TimerState) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[43]
+	mi := &file_wire_log_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5867,7 +6056,7 @@ type StreamRecord struct {
 
 func (x *StreamRecord) Reset() {
 	*x = StreamRecord{}
-	mi := &file_wire_log_proto_msgTypes[44]
+	mi := &file_wire_log_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5879,7 +6068,7 @@ func (x *StreamRecord) String() string {
 func (*StreamRecord) ProtoMessage() {}
 
 func (x *StreamRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[44]
+	mi := &file_wire_log_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5988,7 +6177,7 @@ type TaskLosses struct {
 
 func (x *TaskLosses) Reset() {
 	*x = TaskLosses{}
-	mi := &file_wire_log_proto_msgTypes[45]
+	mi := &file_wire_log_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6000,7 +6189,7 @@ func (x *TaskLosses) String() string {
 func (*TaskLosses) ProtoMessage() {}
 
 func (x *TaskLosses) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[45]
+	mi := &file_wire_log_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6067,7 +6256,7 @@ type FailedWork struct {
 
 func (x *FailedWork) Reset() {
 	*x = FailedWork{}
-	mi := &file_wire_log_proto_msgTypes[46]
+	mi := &file_wire_log_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6079,7 +6268,7 @@ func (x *FailedWork) String() string {
 func (*FailedWork) ProtoMessage() {}
 
 func (x *FailedWork) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[46]
+	mi := &file_wire_log_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6165,7 +6354,7 @@ type ResolveFailure struct {
 
 func (x *ResolveFailure) Reset() {
 	*x = ResolveFailure{}
-	mi := &file_wire_log_proto_msgTypes[47]
+	mi := &file_wire_log_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6177,7 +6366,7 @@ func (x *ResolveFailure) String() string {
 func (*ResolveFailure) ProtoMessage() {}
 
 func (x *ResolveFailure) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[47]
+	mi := &file_wire_log_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6229,7 +6418,7 @@ type TaskReport struct {
 
 func (x *TaskReport) Reset() {
 	*x = TaskReport{}
-	mi := &file_wire_log_proto_msgTypes[48]
+	mi := &file_wire_log_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6241,7 +6430,7 @@ func (x *TaskReport) String() string {
 func (*TaskReport) ProtoMessage() {}
 
 func (x *TaskReport) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[48]
+	mi := &file_wire_log_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6344,7 +6533,7 @@ type StepReport struct {
 
 func (x *StepReport) Reset() {
 	*x = StepReport{}
-	mi := &file_wire_log_proto_msgTypes[49]
+	mi := &file_wire_log_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6356,7 +6545,7 @@ func (x *StepReport) String() string {
 func (*StepReport) ProtoMessage() {}
 
 func (x *StepReport) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[49]
+	mi := &file_wire_log_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6420,7 +6609,7 @@ type StreamSend struct {
 
 func (x *StreamSend) Reset() {
 	*x = StreamSend{}
-	mi := &file_wire_log_proto_msgTypes[50]
+	mi := &file_wire_log_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6432,7 +6621,7 @@ func (x *StreamSend) String() string {
 func (*StreamSend) ProtoMessage() {}
 
 func (x *StreamSend) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[50]
+	mi := &file_wire_log_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6469,7 +6658,7 @@ type TaskReceipt struct {
 
 func (x *TaskReceipt) Reset() {
 	*x = TaskReceipt{}
-	mi := &file_wire_log_proto_msgTypes[51]
+	mi := &file_wire_log_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6481,7 +6670,7 @@ func (x *TaskReceipt) String() string {
 func (*TaskReceipt) ProtoMessage() {}
 
 func (x *TaskReceipt) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[51]
+	mi := &file_wire_log_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6526,7 +6715,7 @@ type TaskCall struct {
 
 func (x *TaskCall) Reset() {
 	*x = TaskCall{}
-	mi := &file_wire_log_proto_msgTypes[52]
+	mi := &file_wire_log_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6538,7 +6727,7 @@ func (x *TaskCall) String() string {
 func (*TaskCall) ProtoMessage() {}
 
 func (x *TaskCall) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[52]
+	mi := &file_wire_log_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6594,7 +6783,7 @@ type Cancel struct {
 
 func (x *Cancel) Reset() {
 	*x = Cancel{}
-	mi := &file_wire_log_proto_msgTypes[53]
+	mi := &file_wire_log_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6606,7 +6795,7 @@ func (x *Cancel) String() string {
 func (*Cancel) ProtoMessage() {}
 
 func (x *Cancel) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[53]
+	mi := &file_wire_log_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6681,7 +6870,7 @@ type Ack struct {
 
 func (x *Ack) Reset() {
 	*x = Ack{}
-	mi := &file_wire_log_proto_msgTypes[54]
+	mi := &file_wire_log_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6693,7 +6882,7 @@ func (x *Ack) String() string {
 func (*Ack) ProtoMessage() {}
 
 func (x *Ack) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[54]
+	mi := &file_wire_log_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6759,7 +6948,7 @@ type CloseSession struct {
 
 func (x *CloseSession) Reset() {
 	*x = CloseSession{}
-	mi := &file_wire_log_proto_msgTypes[55]
+	mi := &file_wire_log_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6771,7 +6960,7 @@ func (x *CloseSession) String() string {
 func (*CloseSession) ProtoMessage() {}
 
 func (x *CloseSession) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[55]
+	mi := &file_wire_log_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6823,7 +7012,7 @@ type RenewSession struct {
 
 func (x *RenewSession) Reset() {
 	*x = RenewSession{}
-	mi := &file_wire_log_proto_msgTypes[56]
+	mi := &file_wire_log_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6835,7 +7024,7 @@ func (x *RenewSession) String() string {
 func (*RenewSession) ProtoMessage() {}
 
 func (x *RenewSession) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[56]
+	mi := &file_wire_log_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6880,7 +7069,7 @@ type CloseUnowned struct {
 
 func (x *CloseUnowned) Reset() {
 	*x = CloseUnowned{}
-	mi := &file_wire_log_proto_msgTypes[57]
+	mi := &file_wire_log_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6892,7 +7081,7 @@ func (x *CloseUnowned) String() string {
 func (*CloseUnowned) ProtoMessage() {}
 
 func (x *CloseUnowned) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[57]
+	mi := &file_wire_log_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6946,13 +7135,15 @@ type BeginRestore struct {
 	Token         string `protobuf:"bytes,13,opt,name=token,proto3" json:"token,omitempty"`
 	StateVersion  uint32 `protobuf:"varint,14,opt,name=state_version,json=stateVersion,proto3" json:"state_version,omitempty"`
 	IsNew         bool   `protobuf:"varint,15,opt,name=is_new,json=isNew,proto3" json:"is_new,omitempty"`
+	User          string `protobuf:"bytes,16,opt,name=user,proto3" json:"user,omitempty"`
+	DeadlineUs    uint64 `protobuf:"varint,17,opt,name=deadline_us,json=deadlineUs,proto3" json:"deadline_us,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *BeginRestore) Reset() {
 	*x = BeginRestore{}
-	mi := &file_wire_log_proto_msgTypes[58]
+	mi := &file_wire_log_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6964,7 +7155,7 @@ func (x *BeginRestore) String() string {
 func (*BeginRestore) ProtoMessage() {}
 
 func (x *BeginRestore) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[58]
+	mi := &file_wire_log_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7073,6 +7264,20 @@ func (x *BeginRestore) GetIsNew() bool {
 	return false
 }
 
+func (x *BeginRestore) GetUser() string {
+	if x != nil {
+		return x.User
+	}
+	return ""
+}
+
+func (x *BeginRestore) GetDeadlineUs() uint64 {
+	if x != nil {
+		return x.DeadlineUs
+	}
+	return 0
+}
+
 // StageRestore adds the next page to a restore. An earlier page is a duplicate. Refusals: CHANGE_MISMATCH if the restore
 // has ended or lacks earlier pages; those of a Write with the same content; OTHER_CELL and RETRY as in BeginRestore.
 type StageRestore struct {
@@ -7088,7 +7293,7 @@ type StageRestore struct {
 
 func (x *StageRestore) Reset() {
 	*x = StageRestore{}
-	mi := &file_wire_log_proto_msgTypes[59]
+	mi := &file_wire_log_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7100,7 +7305,7 @@ func (x *StageRestore) String() string {
 func (*StageRestore) ProtoMessage() {}
 
 func (x *StageRestore) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[59]
+	mi := &file_wire_log_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7159,7 +7364,7 @@ type RestorePage struct {
 
 func (x *RestorePage) Reset() {
 	*x = RestorePage{}
-	mi := &file_wire_log_proto_msgTypes[60]
+	mi := &file_wire_log_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7171,7 +7376,7 @@ func (x *RestorePage) String() string {
 func (*RestorePage) ProtoMessage() {}
 
 func (x *RestorePage) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[60]
+	mi := &file_wire_log_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7229,7 +7434,7 @@ type EndRestore struct {
 
 func (x *EndRestore) Reset() {
 	*x = EndRestore{}
-	mi := &file_wire_log_proto_msgTypes[61]
+	mi := &file_wire_log_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7241,7 +7446,7 @@ func (x *EndRestore) String() string {
 func (*EndRestore) ProtoMessage() {}
 
 func (x *EndRestore) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[61]
+	mi := &file_wire_log_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7325,7 +7530,7 @@ type RecordRefusal struct {
 
 func (x *RecordRefusal) Reset() {
 	*x = RecordRefusal{}
-	mi := &file_wire_log_proto_msgTypes[62]
+	mi := &file_wire_log_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7337,7 +7542,7 @@ func (x *RecordRefusal) String() string {
 func (*RecordRefusal) ProtoMessage() {}
 
 func (x *RecordRefusal) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[62]
+	mi := &file_wire_log_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7403,7 +7608,7 @@ type OpenKeys struct {
 
 func (x *OpenKeys) Reset() {
 	*x = OpenKeys{}
-	mi := &file_wire_log_proto_msgTypes[63]
+	mi := &file_wire_log_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7415,7 +7620,7 @@ func (x *OpenKeys) String() string {
 func (*OpenKeys) ProtoMessage() {}
 
 func (x *OpenKeys) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[63]
+	mi := &file_wire_log_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7458,7 +7663,7 @@ type Assign struct {
 
 func (x *Assign) Reset() {
 	*x = Assign{}
-	mi := &file_wire_log_proto_msgTypes[64]
+	mi := &file_wire_log_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7470,7 +7675,7 @@ func (x *Assign) String() string {
 func (*Assign) ProtoMessage() {}
 
 func (x *Assign) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[64]
+	mi := &file_wire_log_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7545,7 +7750,7 @@ type Inherit struct {
 
 func (x *Inherit) Reset() {
 	*x = Inherit{}
-	mi := &file_wire_log_proto_msgTypes[65]
+	mi := &file_wire_log_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7557,7 +7762,7 @@ func (x *Inherit) String() string {
 func (*Inherit) ProtoMessage() {}
 
 func (x *Inherit) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[65]
+	mi := &file_wire_log_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7618,7 +7823,7 @@ type Expire struct {
 
 func (x *Expire) Reset() {
 	*x = Expire{}
-	mi := &file_wire_log_proto_msgTypes[66]
+	mi := &file_wire_log_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7630,7 +7835,7 @@ func (x *Expire) String() string {
 func (*Expire) ProtoMessage() {}
 
 func (x *Expire) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[66]
+	mi := &file_wire_log_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7686,7 +7891,7 @@ type BeginMigration struct {
 
 func (x *BeginMigration) Reset() {
 	*x = BeginMigration{}
-	mi := &file_wire_log_proto_msgTypes[67]
+	mi := &file_wire_log_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7698,7 +7903,7 @@ func (x *BeginMigration) String() string {
 func (*BeginMigration) ProtoMessage() {}
 
 func (x *BeginMigration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[67]
+	mi := &file_wire_log_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7811,7 +8016,7 @@ type Label struct {
 
 func (x *Label) Reset() {
 	*x = Label{}
-	mi := &file_wire_log_proto_msgTypes[68]
+	mi := &file_wire_log_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7823,7 +8028,7 @@ func (x *Label) String() string {
 func (*Label) ProtoMessage() {}
 
 func (x *Label) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[68]
+	mi := &file_wire_log_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7864,7 +8069,7 @@ type CommitPivot struct {
 
 func (x *CommitPivot) Reset() {
 	*x = CommitPivot{}
-	mi := &file_wire_log_proto_msgTypes[69]
+	mi := &file_wire_log_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7876,7 +8081,7 @@ func (x *CommitPivot) String() string {
 func (*CommitPivot) ProtoMessage() {}
 
 func (x *CommitPivot) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[69]
+	mi := &file_wire_log_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7942,7 +8147,7 @@ type BatchedPivot struct {
 
 func (x *BatchedPivot) Reset() {
 	*x = BatchedPivot{}
-	mi := &file_wire_log_proto_msgTypes[70]
+	mi := &file_wire_log_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7954,7 +8159,7 @@ func (x *BatchedPivot) String() string {
 func (*BatchedPivot) ProtoMessage() {}
 
 func (x *BatchedPivot) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[70]
+	mi := &file_wire_log_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8003,7 +8208,7 @@ type AbortMigration struct {
 
 func (x *AbortMigration) Reset() {
 	*x = AbortMigration{}
-	mi := &file_wire_log_proto_msgTypes[71]
+	mi := &file_wire_log_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8015,7 +8220,7 @@ func (x *AbortMigration) String() string {
 func (*AbortMigration) ProtoMessage() {}
 
 func (x *AbortMigration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[71]
+	mi := &file_wire_log_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8051,7 +8256,7 @@ type EndMigration struct {
 
 func (x *EndMigration) Reset() {
 	*x = EndMigration{}
-	mi := &file_wire_log_proto_msgTypes[72]
+	mi := &file_wire_log_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8063,7 +8268,7 @@ func (x *EndMigration) String() string {
 func (*EndMigration) ProtoMessage() {}
 
 func (x *EndMigration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[72]
+	mi := &file_wire_log_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8110,7 +8315,7 @@ type MoveIdle struct {
 
 func (x *MoveIdle) Reset() {
 	*x = MoveIdle{}
-	mi := &file_wire_log_proto_msgTypes[73]
+	mi := &file_wire_log_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8122,7 +8327,7 @@ func (x *MoveIdle) String() string {
 func (*MoveIdle) ProtoMessage() {}
 
 func (x *MoveIdle) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[73]
+	mi := &file_wire_log_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8189,7 +8394,7 @@ type Sleep struct {
 
 func (x *Sleep) Reset() {
 	*x = Sleep{}
-	mi := &file_wire_log_proto_msgTypes[74]
+	mi := &file_wire_log_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8201,7 +8406,7 @@ func (x *Sleep) String() string {
 func (*Sleep) ProtoMessage() {}
 
 func (x *Sleep) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[74]
+	mi := &file_wire_log_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8252,7 +8457,7 @@ type ReportDisk struct {
 
 func (x *ReportDisk) Reset() {
 	*x = ReportDisk{}
-	mi := &file_wire_log_proto_msgTypes[75]
+	mi := &file_wire_log_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8264,7 +8469,7 @@ func (x *ReportDisk) String() string {
 func (*ReportDisk) ProtoMessage() {}
 
 func (x *ReportDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[75]
+	mi := &file_wire_log_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8301,7 +8506,7 @@ type ReportLag struct {
 
 func (x *ReportLag) Reset() {
 	*x = ReportLag{}
-	mi := &file_wire_log_proto_msgTypes[76]
+	mi := &file_wire_log_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8313,7 +8518,7 @@ func (x *ReportLag) String() string {
 func (*ReportLag) ProtoMessage() {}
 
 func (x *ReportLag) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[76]
+	mi := &file_wire_log_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8351,7 +8556,7 @@ type ReportApps struct {
 
 func (x *ReportApps) Reset() {
 	*x = ReportApps{}
-	mi := &file_wire_log_proto_msgTypes[77]
+	mi := &file_wire_log_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8363,7 +8568,7 @@ func (x *ReportApps) String() string {
 func (*ReportApps) ProtoMessage() {}
 
 func (x *ReportApps) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[77]
+	mi := &file_wire_log_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8405,7 +8610,7 @@ type ReadMarker struct {
 
 func (x *ReadMarker) Reset() {
 	*x = ReadMarker{}
-	mi := &file_wire_log_proto_msgTypes[78]
+	mi := &file_wire_log_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8417,7 +8622,7 @@ func (x *ReadMarker) String() string {
 func (*ReadMarker) ProtoMessage() {}
 
 func (x *ReadMarker) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[78]
+	mi := &file_wire_log_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8444,7 +8649,7 @@ type Locate struct {
 
 func (x *Locate) Reset() {
 	*x = Locate{}
-	mi := &file_wire_log_proto_msgTypes[79]
+	mi := &file_wire_log_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8456,7 +8661,7 @@ func (x *Locate) String() string {
 func (*Locate) ProtoMessage() {}
 
 func (x *Locate) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[79]
+	mi := &file_wire_log_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8482,7 +8687,7 @@ type Tick struct {
 
 func (x *Tick) Reset() {
 	*x = Tick{}
-	mi := &file_wire_log_proto_msgTypes[80]
+	mi := &file_wire_log_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8494,7 +8699,7 @@ func (x *Tick) String() string {
 func (*Tick) ProtoMessage() {}
 
 func (x *Tick) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[80]
+	mi := &file_wire_log_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8525,7 +8730,7 @@ type SyncTime struct {
 
 func (x *SyncTime) Reset() {
 	*x = SyncTime{}
-	mi := &file_wire_log_proto_msgTypes[81]
+	mi := &file_wire_log_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8537,7 +8742,7 @@ func (x *SyncTime) String() string {
 func (*SyncTime) ProtoMessage() {}
 
 func (x *SyncTime) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[81]
+	mi := &file_wire_log_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8602,7 +8807,7 @@ type Pace struct {
 
 func (x *Pace) Reset() {
 	*x = Pace{}
-	mi := &file_wire_log_proto_msgTypes[82]
+	mi := &file_wire_log_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8614,7 +8819,7 @@ func (x *Pace) String() string {
 func (*Pace) ProtoMessage() {}
 
 func (x *Pace) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[82]
+	mi := &file_wire_log_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8659,7 +8864,7 @@ type PlannedMove struct {
 
 func (x *PlannedMove) Reset() {
 	*x = PlannedMove{}
-	mi := &file_wire_log_proto_msgTypes[83]
+	mi := &file_wire_log_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8671,7 +8876,7 @@ func (x *PlannedMove) String() string {
 func (*PlannedMove) ProtoMessage() {}
 
 func (x *PlannedMove) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[83]
+	mi := &file_wire_log_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8726,7 +8931,7 @@ type StartJob struct {
 
 func (x *StartJob) Reset() {
 	*x = StartJob{}
-	mi := &file_wire_log_proto_msgTypes[84]
+	mi := &file_wire_log_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8738,7 +8943,7 @@ func (x *StartJob) String() string {
 func (*StartJob) ProtoMessage() {}
 
 func (x *StartJob) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[84]
+	mi := &file_wire_log_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8847,7 +9052,7 @@ type UpdateJob struct {
 
 func (x *UpdateJob) Reset() {
 	*x = UpdateJob{}
-	mi := &file_wire_log_proto_msgTypes[85]
+	mi := &file_wire_log_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8859,7 +9064,7 @@ func (x *UpdateJob) String() string {
 func (*UpdateJob) ProtoMessage() {}
 
 func (x *UpdateJob) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[85]
+	mi := &file_wire_log_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8921,7 +9126,7 @@ type EndJob struct {
 
 func (x *EndJob) Reset() {
 	*x = EndJob{}
-	mi := &file_wire_log_proto_msgTypes[86]
+	mi := &file_wire_log_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8933,7 +9138,7 @@ func (x *EndJob) String() string {
 func (*EndJob) ProtoMessage() {}
 
 func (x *EndJob) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[86]
+	mi := &file_wire_log_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9001,7 +9206,7 @@ type RotateKeys struct {
 
 func (x *RotateKeys) Reset() {
 	*x = RotateKeys{}
-	mi := &file_wire_log_proto_msgTypes[87]
+	mi := &file_wire_log_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9013,7 +9218,7 @@ func (x *RotateKeys) String() string {
 func (*RotateKeys) ProtoMessage() {}
 
 func (x *RotateKeys) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[87]
+	mi := &file_wire_log_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9077,7 +9282,7 @@ type MakeJoinToken struct {
 
 func (x *MakeJoinToken) Reset() {
 	*x = MakeJoinToken{}
-	mi := &file_wire_log_proto_msgTypes[88]
+	mi := &file_wire_log_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9089,7 +9294,7 @@ func (x *MakeJoinToken) String() string {
 func (*MakeJoinToken) ProtoMessage() {}
 
 func (x *MakeJoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[88]
+	mi := &file_wire_log_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9164,7 +9369,7 @@ type UseJoinToken struct {
 
 func (x *UseJoinToken) Reset() {
 	*x = UseJoinToken{}
-	mi := &file_wire_log_proto_msgTypes[89]
+	mi := &file_wire_log_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9176,7 +9381,7 @@ func (x *UseJoinToken) String() string {
 func (*UseJoinToken) ProtoMessage() {}
 
 func (x *UseJoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[89]
+	mi := &file_wire_log_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9226,7 +9431,7 @@ type RevokeJoinToken struct {
 
 func (x *RevokeJoinToken) Reset() {
 	*x = RevokeJoinToken{}
-	mi := &file_wire_log_proto_msgTypes[90]
+	mi := &file_wire_log_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9238,7 +9443,7 @@ func (x *RevokeJoinToken) String() string {
 func (*RevokeJoinToken) ProtoMessage() {}
 
 func (x *RevokeJoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[90]
+	mi := &file_wire_log_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9278,7 +9483,7 @@ type KeyWrite struct {
 
 func (x *KeyWrite) Reset() {
 	*x = KeyWrite{}
-	mi := &file_wire_log_proto_msgTypes[91]
+	mi := &file_wire_log_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9290,7 +9495,7 @@ func (x *KeyWrite) String() string {
 func (*KeyWrite) ProtoMessage() {}
 
 func (x *KeyWrite) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[91]
+	mi := &file_wire_log_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9380,7 +9585,7 @@ type KeyOp struct {
 
 func (x *KeyOp) Reset() {
 	*x = KeyOp{}
-	mi := &file_wire_log_proto_msgTypes[92]
+	mi := &file_wire_log_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9392,7 +9597,7 @@ func (x *KeyOp) String() string {
 func (*KeyOp) ProtoMessage() {}
 
 func (x *KeyOp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[92]
+	mi := &file_wire_log_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9484,7 +9689,7 @@ type KeyReply struct {
 
 func (x *KeyReply) Reset() {
 	*x = KeyReply{}
-	mi := &file_wire_log_proto_msgTypes[93]
+	mi := &file_wire_log_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9496,7 +9701,7 @@ func (x *KeyReply) String() string {
 func (*KeyReply) ProtoMessage() {}
 
 func (x *KeyReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[93]
+	mi := &file_wire_log_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9552,7 +9757,7 @@ type KeyAnswer struct {
 
 func (x *KeyAnswer) Reset() {
 	*x = KeyAnswer{}
-	mi := &file_wire_log_proto_msgTypes[94]
+	mi := &file_wire_log_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9564,7 +9769,7 @@ func (x *KeyAnswer) String() string {
 func (*KeyAnswer) ProtoMessage() {}
 
 func (x *KeyAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[94]
+	mi := &file_wire_log_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9610,7 +9815,7 @@ type KeyRow struct {
 
 func (x *KeyRow) Reset() {
 	*x = KeyRow{}
-	mi := &file_wire_log_proto_msgTypes[95]
+	mi := &file_wire_log_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9622,7 +9827,7 @@ func (x *KeyRow) String() string {
 func (*KeyRow) ProtoMessage() {}
 
 func (x *KeyRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[95]
+	mi := &file_wire_log_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9722,7 +9927,7 @@ type KeyHistory struct {
 
 func (x *KeyHistory) Reset() {
 	*x = KeyHistory{}
-	mi := &file_wire_log_proto_msgTypes[96]
+	mi := &file_wire_log_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9734,7 +9939,7 @@ func (x *KeyHistory) String() string {
 func (*KeyHistory) ProtoMessage() {}
 
 func (x *KeyHistory) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[96]
+	mi := &file_wire_log_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9776,7 +9981,7 @@ type KeyRemoval struct {
 
 func (x *KeyRemoval) Reset() {
 	*x = KeyRemoval{}
-	mi := &file_wire_log_proto_msgTypes[97]
+	mi := &file_wire_log_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9788,7 +9993,7 @@ func (x *KeyRemoval) String() string {
 func (*KeyRemoval) ProtoMessage() {}
 
 func (x *KeyRemoval) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[97]
+	mi := &file_wire_log_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9827,7 +10032,7 @@ type KeyWriter struct {
 
 func (x *KeyWriter) Reset() {
 	*x = KeyWriter{}
-	mi := &file_wire_log_proto_msgTypes[98]
+	mi := &file_wire_log_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9839,7 +10044,7 @@ func (x *KeyWriter) String() string {
 func (*KeyWriter) ProtoMessage() {}
 
 func (x *KeyWriter) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[98]
+	mi := &file_wire_log_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9895,7 +10100,7 @@ type KeyAnswered struct {
 
 func (x *KeyAnswered) Reset() {
 	*x = KeyAnswered{}
-	mi := &file_wire_log_proto_msgTypes[99]
+	mi := &file_wire_log_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9907,7 +10112,7 @@ func (x *KeyAnswered) String() string {
 func (*KeyAnswered) ProtoMessage() {}
 
 func (x *KeyAnswered) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[99]
+	mi := &file_wire_log_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9953,7 +10158,7 @@ type SetLimits struct {
 
 func (x *SetLimits) Reset() {
 	*x = SetLimits{}
-	mi := &file_wire_log_proto_msgTypes[100]
+	mi := &file_wire_log_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9965,7 +10170,7 @@ func (x *SetLimits) String() string {
 func (*SetLimits) ProtoMessage() {}
 
 func (x *SetLimits) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[100]
+	mi := &file_wire_log_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10063,7 +10268,7 @@ type AccessRules struct {
 
 func (x *AccessRules) Reset() {
 	*x = AccessRules{}
-	mi := &file_wire_log_proto_msgTypes[101]
+	mi := &file_wire_log_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10075,7 +10280,7 @@ func (x *AccessRules) String() string {
 func (*AccessRules) ProtoMessage() {}
 
 func (x *AccessRules) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[101]
+	mi := &file_wire_log_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10105,7 +10310,7 @@ type AccessRule struct {
 
 func (x *AccessRule) Reset() {
 	*x = AccessRule{}
-	mi := &file_wire_log_proto_msgTypes[102]
+	mi := &file_wire_log_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10117,7 +10322,7 @@ func (x *AccessRule) String() string {
 func (*AccessRule) ProtoMessage() {}
 
 func (x *AccessRule) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[102]
+	mi := &file_wire_log_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10166,7 +10371,7 @@ type Tuning struct {
 
 func (x *Tuning) Reset() {
 	*x = Tuning{}
-	mi := &file_wire_log_proto_msgTypes[103]
+	mi := &file_wire_log_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10178,7 +10383,7 @@ func (x *Tuning) String() string {
 func (*Tuning) ProtoMessage() {}
 
 func (x *Tuning) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[103]
+	mi := &file_wire_log_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10249,7 +10454,7 @@ type Quota struct {
 
 func (x *Quota) Reset() {
 	*x = Quota{}
-	mi := &file_wire_log_proto_msgTypes[104]
+	mi := &file_wire_log_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10261,7 +10466,7 @@ func (x *Quota) String() string {
 func (*Quota) ProtoMessage() {}
 
 func (x *Quota) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[104]
+	mi := &file_wire_log_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10300,7 +10505,7 @@ type KeyQuota struct {
 
 func (x *KeyQuota) Reset() {
 	*x = KeyQuota{}
-	mi := &file_wire_log_proto_msgTypes[105]
+	mi := &file_wire_log_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10312,7 +10517,7 @@ func (x *KeyQuota) String() string {
 func (*KeyQuota) ProtoMessage() {}
 
 func (x *KeyQuota) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[105]
+	mi := &file_wire_log_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10358,7 +10563,7 @@ type NoteAct struct {
 
 func (x *NoteAct) Reset() {
 	*x = NoteAct{}
-	mi := &file_wire_log_proto_msgTypes[106]
+	mi := &file_wire_log_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10370,7 +10575,7 @@ func (x *NoteAct) String() string {
 func (*NoteAct) ProtoMessage() {}
 
 func (x *NoteAct) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[106]
+	mi := &file_wire_log_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10427,7 +10632,7 @@ type Revoke struct {
 
 func (x *Revoke) Reset() {
 	*x = Revoke{}
-	mi := &file_wire_log_proto_msgTypes[107]
+	mi := &file_wire_log_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10439,7 +10644,7 @@ func (x *Revoke) String() string {
 func (*Revoke) ProtoMessage() {}
 
 func (x *Revoke) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[107]
+	mi := &file_wire_log_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10512,7 +10717,7 @@ type APIToken struct {
 
 func (x *APIToken) Reset() {
 	*x = APIToken{}
-	mi := &file_wire_log_proto_msgTypes[108]
+	mi := &file_wire_log_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10524,7 +10729,7 @@ func (x *APIToken) String() string {
 func (*APIToken) ProtoMessage() {}
 
 func (x *APIToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[108]
+	mi := &file_wire_log_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10625,7 +10830,7 @@ type CreateAPIToken struct {
 
 func (x *CreateAPIToken) Reset() {
 	*x = CreateAPIToken{}
-	mi := &file_wire_log_proto_msgTypes[109]
+	mi := &file_wire_log_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10637,7 +10842,7 @@ func (x *CreateAPIToken) String() string {
 func (*CreateAPIToken) ProtoMessage() {}
 
 func (x *CreateAPIToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[109]
+	mi := &file_wire_log_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10681,7 +10886,7 @@ type Maker struct {
 
 func (x *Maker) Reset() {
 	*x = Maker{}
-	mi := &file_wire_log_proto_msgTypes[110]
+	mi := &file_wire_log_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10693,7 +10898,7 @@ func (x *Maker) String() string {
 func (*Maker) ProtoMessage() {}
 
 func (x *Maker) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[110]
+	mi := &file_wire_log_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10730,7 +10935,7 @@ type Trust struct {
 
 func (x *Trust) Reset() {
 	*x = Trust{}
-	mi := &file_wire_log_proto_msgTypes[111]
+	mi := &file_wire_log_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10742,7 +10947,7 @@ func (x *Trust) String() string {
 func (*Trust) ProtoMessage() {}
 
 func (x *Trust) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[111]
+	mi := &file_wire_log_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10799,7 +11004,7 @@ type Credential struct {
 
 func (x *Credential) Reset() {
 	*x = Credential{}
-	mi := &file_wire_log_proto_msgTypes[112]
+	mi := &file_wire_log_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10811,7 +11016,7 @@ func (x *Credential) String() string {
 func (*Credential) ProtoMessage() {}
 
 func (x *Credential) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[112]
+	mi := &file_wire_log_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10933,7 +11138,7 @@ type Succession struct {
 
 func (x *Succession) Reset() {
 	*x = Succession{}
-	mi := &file_wire_log_proto_msgTypes[113]
+	mi := &file_wire_log_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10945,7 +11150,7 @@ func (x *Succession) String() string {
 func (*Succession) ProtoMessage() {}
 
 func (x *Succession) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[113]
+	mi := &file_wire_log_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10995,7 +11200,7 @@ type SealedKeys struct {
 
 func (x *SealedKeys) Reset() {
 	*x = SealedKeys{}
-	mi := &file_wire_log_proto_msgTypes[114]
+	mi := &file_wire_log_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11007,7 +11212,7 @@ func (x *SealedKeys) String() string {
 func (*SealedKeys) ProtoMessage() {}
 
 func (x *SealedKeys) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[114]
+	mi := &file_wire_log_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11055,7 +11260,7 @@ type BackupPolicy struct {
 
 func (x *BackupPolicy) Reset() {
 	*x = BackupPolicy{}
-	mi := &file_wire_log_proto_msgTypes[115]
+	mi := &file_wire_log_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11067,7 +11272,7 @@ func (x *BackupPolicy) String() string {
 func (*BackupPolicy) ProtoMessage() {}
 
 func (x *BackupPolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[115]
+	mi := &file_wire_log_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11181,7 +11386,7 @@ type BackupMakers struct {
 
 func (x *BackupMakers) Reset() {
 	*x = BackupMakers{}
-	mi := &file_wire_log_proto_msgTypes[116]
+	mi := &file_wire_log_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11193,7 +11398,7 @@ func (x *BackupMakers) String() string {
 func (*BackupMakers) ProtoMessage() {}
 
 func (x *BackupMakers) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[116]
+	mi := &file_wire_log_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11236,7 +11441,7 @@ type BackupPause struct {
 
 func (x *BackupPause) Reset() {
 	*x = BackupPause{}
-	mi := &file_wire_log_proto_msgTypes[117]
+	mi := &file_wire_log_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11248,7 +11453,7 @@ func (x *BackupPause) String() string {
 func (*BackupPause) ProtoMessage() {}
 
 func (x *BackupPause) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[117]
+	mi := &file_wire_log_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11286,7 +11491,7 @@ type SetBackupPolicy struct {
 
 func (x *SetBackupPolicy) Reset() {
 	*x = SetBackupPolicy{}
-	mi := &file_wire_log_proto_msgTypes[118]
+	mi := &file_wire_log_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11298,7 +11503,7 @@ func (x *SetBackupPolicy) String() string {
 func (*SetBackupPolicy) ProtoMessage() {}
 
 func (x *SetBackupPolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[118]
+	mi := &file_wire_log_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11350,7 +11555,7 @@ type ArchiveProgress struct {
 
 func (x *ArchiveProgress) Reset() {
 	*x = ArchiveProgress{}
-	mi := &file_wire_log_proto_msgTypes[119]
+	mi := &file_wire_log_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11362,7 +11567,7 @@ func (x *ArchiveProgress) String() string {
 func (*ArchiveProgress) ProtoMessage() {}
 
 func (x *ArchiveProgress) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[119]
+	mi := &file_wire_log_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11488,7 +11693,7 @@ type ArchiveManifest struct {
 
 func (x *ArchiveManifest) Reset() {
 	*x = ArchiveManifest{}
-	mi := &file_wire_log_proto_msgTypes[120]
+	mi := &file_wire_log_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11500,7 +11705,7 @@ func (x *ArchiveManifest) String() string {
 func (*ArchiveManifest) ProtoMessage() {}
 
 func (x *ArchiveManifest) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[120]
+	mi := &file_wire_log_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11580,7 +11785,7 @@ type ArchiveSpan struct {
 
 func (x *ArchiveSpan) Reset() {
 	*x = ArchiveSpan{}
-	mi := &file_wire_log_proto_msgTypes[121]
+	mi := &file_wire_log_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11592,7 +11797,7 @@ func (x *ArchiveSpan) String() string {
 func (*ArchiveSpan) ProtoMessage() {}
 
 func (x *ArchiveSpan) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[121]
+	mi := &file_wire_log_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11646,7 +11851,7 @@ type ArchiveClock struct {
 
 func (x *ArchiveClock) Reset() {
 	*x = ArchiveClock{}
-	mi := &file_wire_log_proto_msgTypes[122]
+	mi := &file_wire_log_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11658,7 +11863,7 @@ func (x *ArchiveClock) String() string {
 func (*ArchiveClock) ProtoMessage() {}
 
 func (x *ArchiveClock) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[122]
+	mi := &file_wire_log_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11716,7 +11921,7 @@ type TimeDoubt struct {
 
 func (x *TimeDoubt) Reset() {
 	*x = TimeDoubt{}
-	mi := &file_wire_log_proto_msgTypes[123]
+	mi := &file_wire_log_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11728,7 +11933,7 @@ func (x *TimeDoubt) String() string {
 func (*TimeDoubt) ProtoMessage() {}
 
 func (x *TimeDoubt) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[123]
+	mi := &file_wire_log_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11775,7 +11980,7 @@ type ArchiveInspection struct {
 
 func (x *ArchiveInspection) Reset() {
 	*x = ArchiveInspection{}
-	mi := &file_wire_log_proto_msgTypes[124]
+	mi := &file_wire_log_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11787,7 +11992,7 @@ func (x *ArchiveInspection) String() string {
 func (*ArchiveInspection) ProtoMessage() {}
 
 func (x *ArchiveInspection) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[124]
+	mi := &file_wire_log_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11861,7 +12066,7 @@ type NoteArchive struct {
 
 func (x *NoteArchive) Reset() {
 	*x = NoteArchive{}
-	mi := &file_wire_log_proto_msgTypes[125]
+	mi := &file_wire_log_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11873,7 +12078,7 @@ func (x *NoteArchive) String() string {
 func (*NoteArchive) ProtoMessage() {}
 
 func (x *NoteArchive) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[125]
+	mi := &file_wire_log_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12035,7 +12240,7 @@ type ArchivedFile struct {
 
 func (x *ArchivedFile) Reset() {
 	*x = ArchivedFile{}
-	mi := &file_wire_log_proto_msgTypes[126]
+	mi := &file_wire_log_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12047,7 +12252,7 @@ func (x *ArchivedFile) String() string {
 func (*ArchivedFile) ProtoMessage() {}
 
 func (x *ArchivedFile) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[126]
+	mi := &file_wire_log_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12108,7 +12313,7 @@ type SegmentRecord struct {
 
 func (x *SegmentRecord) Reset() {
 	*x = SegmentRecord{}
-	mi := &file_wire_log_proto_msgTypes[127]
+	mi := &file_wire_log_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12120,7 +12325,7 @@ func (x *SegmentRecord) String() string {
 func (*SegmentRecord) ProtoMessage() {}
 
 func (x *SegmentRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[127]
+	mi := &file_wire_log_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12198,7 +12403,7 @@ type SegmentBegin struct {
 
 func (x *SegmentBegin) Reset() {
 	*x = SegmentBegin{}
-	mi := &file_wire_log_proto_msgTypes[128]
+	mi := &file_wire_log_proto_msgTypes[131]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12210,7 +12415,7 @@ func (x *SegmentBegin) String() string {
 func (*SegmentBegin) ProtoMessage() {}
 
 func (x *SegmentBegin) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[128]
+	mi := &file_wire_log_proto_msgTypes[131]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12254,7 +12459,7 @@ type SegmentEntry struct {
 
 func (x *SegmentEntry) Reset() {
 	*x = SegmentEntry{}
-	mi := &file_wire_log_proto_msgTypes[129]
+	mi := &file_wire_log_proto_msgTypes[132]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12266,7 +12471,7 @@ func (x *SegmentEntry) String() string {
 func (*SegmentEntry) ProtoMessage() {}
 
 func (x *SegmentEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[129]
+	mi := &file_wire_log_proto_msgTypes[132]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12310,7 +12515,7 @@ type SegmentEnd struct {
 
 func (x *SegmentEnd) Reset() {
 	*x = SegmentEnd{}
-	mi := &file_wire_log_proto_msgTypes[130]
+	mi := &file_wire_log_proto_msgTypes[133]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12322,7 +12527,7 @@ func (x *SegmentEnd) String() string {
 func (*SegmentEnd) ProtoMessage() {}
 
 func (x *SegmentEnd) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[130]
+	mi := &file_wire_log_proto_msgTypes[133]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12372,7 +12577,7 @@ type SetTrust struct {
 
 func (x *SetTrust) Reset() {
 	*x = SetTrust{}
-	mi := &file_wire_log_proto_msgTypes[131]
+	mi := &file_wire_log_proto_msgTypes[134]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12384,7 +12589,7 @@ func (x *SetTrust) String() string {
 func (*SetTrust) ProtoMessage() {}
 
 func (x *SetTrust) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[131]
+	mi := &file_wire_log_proto_msgTypes[134]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12423,7 +12628,7 @@ type LockOut struct {
 
 func (x *LockOut) Reset() {
 	*x = LockOut{}
-	mi := &file_wire_log_proto_msgTypes[132]
+	mi := &file_wire_log_proto_msgTypes[135]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12435,7 +12640,7 @@ func (x *LockOut) String() string {
 func (*LockOut) ProtoMessage() {}
 
 func (x *LockOut) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[132]
+	mi := &file_wire_log_proto_msgTypes[135]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12484,7 +12689,7 @@ type RevokeAPIToken struct {
 
 func (x *RevokeAPIToken) Reset() {
 	*x = RevokeAPIToken{}
-	mi := &file_wire_log_proto_msgTypes[133]
+	mi := &file_wire_log_proto_msgTypes[136]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12496,7 +12701,7 @@ func (x *RevokeAPIToken) String() string {
 func (*RevokeAPIToken) ProtoMessage() {}
 
 func (x *RevokeAPIToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[133]
+	mi := &file_wire_log_proto_msgTypes[136]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12528,7 +12733,7 @@ type LiftRevocation struct {
 
 func (x *LiftRevocation) Reset() {
 	*x = LiftRevocation{}
-	mi := &file_wire_log_proto_msgTypes[134]
+	mi := &file_wire_log_proto_msgTypes[137]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12540,7 +12745,7 @@ func (x *LiftRevocation) String() string {
 func (*LiftRevocation) ProtoMessage() {}
 
 func (x *LiftRevocation) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[134]
+	mi := &file_wire_log_proto_msgTypes[137]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12587,7 +12792,7 @@ type ReplaceSecret struct {
 
 func (x *ReplaceSecret) Reset() {
 	*x = ReplaceSecret{}
-	mi := &file_wire_log_proto_msgTypes[135]
+	mi := &file_wire_log_proto_msgTypes[138]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12599,7 +12804,7 @@ func (x *ReplaceSecret) String() string {
 func (*ReplaceSecret) ProtoMessage() {}
 
 func (x *ReplaceSecret) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[135]
+	mi := &file_wire_log_proto_msgTypes[138]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12653,7 +12858,7 @@ type NoteRun struct {
 
 func (x *NoteRun) Reset() {
 	*x = NoteRun{}
-	mi := &file_wire_log_proto_msgTypes[136]
+	mi := &file_wire_log_proto_msgTypes[139]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12665,7 +12870,7 @@ func (x *NoteRun) String() string {
 func (*NoteRun) ProtoMessage() {}
 
 func (x *NoteRun) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[136]
+	mi := &file_wire_log_proto_msgTypes[139]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12721,7 +12926,7 @@ type Suspects struct {
 
 func (x *Suspects) Reset() {
 	*x = Suspects{}
-	mi := &file_wire_log_proto_msgTypes[137]
+	mi := &file_wire_log_proto_msgTypes[140]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12733,7 +12938,7 @@ func (x *Suspects) String() string {
 func (*Suspects) ProtoMessage() {}
 
 func (x *Suspects) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[137]
+	mi := &file_wire_log_proto_msgTypes[140]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12762,7 +12967,7 @@ type RaiseLevel struct {
 
 func (x *RaiseLevel) Reset() {
 	*x = RaiseLevel{}
-	mi := &file_wire_log_proto_msgTypes[138]
+	mi := &file_wire_log_proto_msgTypes[141]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12774,7 +12979,7 @@ func (x *RaiseLevel) String() string {
 func (*RaiseLevel) ProtoMessage() {}
 
 func (x *RaiseLevel) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[138]
+	mi := &file_wire_log_proto_msgTypes[141]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12819,7 +13024,7 @@ type ClusterRow struct {
 
 func (x *ClusterRow) Reset() {
 	*x = ClusterRow{}
-	mi := &file_wire_log_proto_msgTypes[139]
+	mi := &file_wire_log_proto_msgTypes[142]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12831,7 +13036,7 @@ func (x *ClusterRow) String() string {
 func (*ClusterRow) ProtoMessage() {}
 
 func (x *ClusterRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[139]
+	mi := &file_wire_log_proto_msgTypes[142]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12984,7 +13189,7 @@ type WallClock struct {
 
 func (x *WallClock) Reset() {
 	*x = WallClock{}
-	mi := &file_wire_log_proto_msgTypes[140]
+	mi := &file_wire_log_proto_msgTypes[143]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12996,7 +13201,7 @@ func (x *WallClock) String() string {
 func (*WallClock) ProtoMessage() {}
 
 func (x *WallClock) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[140]
+	mi := &file_wire_log_proto_msgTypes[143]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13072,7 +13277,7 @@ type TimeJump struct {
 
 func (x *TimeJump) Reset() {
 	*x = TimeJump{}
-	mi := &file_wire_log_proto_msgTypes[141]
+	mi := &file_wire_log_proto_msgTypes[144]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13084,7 +13289,7 @@ func (x *TimeJump) String() string {
 func (*TimeJump) ProtoMessage() {}
 
 func (x *TimeJump) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[141]
+	mi := &file_wire_log_proto_msgTypes[144]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13140,7 +13345,7 @@ type OperatorAct struct {
 
 func (x *OperatorAct) Reset() {
 	*x = OperatorAct{}
-	mi := &file_wire_log_proto_msgTypes[142]
+	mi := &file_wire_log_proto_msgTypes[145]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13152,7 +13357,7 @@ func (x *OperatorAct) String() string {
 func (*OperatorAct) ProtoMessage() {}
 
 func (x *OperatorAct) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[142]
+	mi := &file_wire_log_proto_msgTypes[145]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13231,7 +13436,7 @@ type JoinToken struct {
 
 func (x *JoinToken) Reset() {
 	*x = JoinToken{}
-	mi := &file_wire_log_proto_msgTypes[143]
+	mi := &file_wire_log_proto_msgTypes[146]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13243,7 +13448,7 @@ func (x *JoinToken) String() string {
 func (*JoinToken) ProtoMessage() {}
 
 func (x *JoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[143]
+	mi := &file_wire_log_proto_msgTypes[146]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13335,7 +13540,7 @@ type JoinTokenUse struct {
 
 func (x *JoinTokenUse) Reset() {
 	*x = JoinTokenUse{}
-	mi := &file_wire_log_proto_msgTypes[144]
+	mi := &file_wire_log_proto_msgTypes[147]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13347,7 +13552,7 @@ func (x *JoinTokenUse) String() string {
 func (*JoinTokenUse) ProtoMessage() {}
 
 func (x *JoinTokenUse) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[144]
+	mi := &file_wire_log_proto_msgTypes[147]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13390,7 +13595,7 @@ type KeyGeneration struct {
 
 func (x *KeyGeneration) Reset() {
 	*x = KeyGeneration{}
-	mi := &file_wire_log_proto_msgTypes[145]
+	mi := &file_wire_log_proto_msgTypes[148]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13402,7 +13607,7 @@ func (x *KeyGeneration) String() string {
 func (*KeyGeneration) ProtoMessage() {}
 
 func (x *KeyGeneration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[145]
+	mi := &file_wire_log_proto_msgTypes[148]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13500,7 +13705,7 @@ type WorkerRow struct {
 
 func (x *WorkerRow) Reset() {
 	*x = WorkerRow{}
-	mi := &file_wire_log_proto_msgTypes[146]
+	mi := &file_wire_log_proto_msgTypes[149]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13512,7 +13717,7 @@ func (x *WorkerRow) String() string {
 func (*WorkerRow) ProtoMessage() {}
 
 func (x *WorkerRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[146]
+	mi := &file_wire_log_proto_msgTypes[149]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13680,7 +13885,7 @@ type Attachment struct {
 
 func (x *Attachment) Reset() {
 	*x = Attachment{}
-	mi := &file_wire_log_proto_msgTypes[147]
+	mi := &file_wire_log_proto_msgTypes[150]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13692,7 +13897,7 @@ func (x *Attachment) String() string {
 func (*Attachment) ProtoMessage() {}
 
 func (x *Attachment) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[147]
+	mi := &file_wire_log_proto_msgTypes[150]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13727,7 +13932,7 @@ type CachedReply struct {
 
 func (x *CachedReply) Reset() {
 	*x = CachedReply{}
-	mi := &file_wire_log_proto_msgTypes[148]
+	mi := &file_wire_log_proto_msgTypes[151]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13739,7 +13944,7 @@ func (x *CachedReply) String() string {
 func (*CachedReply) ProtoMessage() {}
 
 func (x *CachedReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[148]
+	mi := &file_wire_log_proto_msgTypes[151]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13783,7 +13988,7 @@ type ClientWindow struct {
 
 func (x *ClientWindow) Reset() {
 	*x = ClientWindow{}
-	mi := &file_wire_log_proto_msgTypes[149]
+	mi := &file_wire_log_proto_msgTypes[152]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13795,7 +14000,7 @@ func (x *ClientWindow) String() string {
 func (*ClientWindow) ProtoMessage() {}
 
 func (x *ClientWindow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[149]
+	mi := &file_wire_log_proto_msgTypes[152]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13880,7 +14085,7 @@ type Push struct {
 
 func (x *Push) Reset() {
 	*x = Push{}
-	mi := &file_wire_log_proto_msgTypes[150]
+	mi := &file_wire_log_proto_msgTypes[153]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13892,7 +14097,7 @@ func (x *Push) String() string {
 func (*Push) ProtoMessage() {}
 
 func (x *Push) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[150]
+	mi := &file_wire_log_proto_msgTypes[153]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13942,7 +14147,7 @@ type OwnerChange struct {
 
 func (x *OwnerChange) Reset() {
 	*x = OwnerChange{}
-	mi := &file_wire_log_proto_msgTypes[151]
+	mi := &file_wire_log_proto_msgTypes[154]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13954,7 +14159,7 @@ func (x *OwnerChange) String() string {
 func (*OwnerChange) ProtoMessage() {}
 
 func (x *OwnerChange) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[151]
+	mi := &file_wire_log_proto_msgTypes[154]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14081,14 +14286,16 @@ type SessionRow struct {
 	Collections []*Collection `protobuf:"bytes,40,rep,name=collections,proto3" json:"collections,omitempty"` // sorted by name. No row has their items
 	// is_new is set until the session's type has created the session: until a Write with HookOrigin.create. It is never
 	// set if the Open already had all that the type would give the session.
-	IsNew         bool `protobuf:"varint,820,opt,name=is_new,json=isNew,proto3" json:"is_new,omitempty"`
+	IsNew         bool   `protobuf:"varint,820,opt,name=is_new,json=isNew,proto3" json:"is_new,omitempty"`
+	User          string `protobuf:"bytes,821,opt,name=user,proto3" json:"user,omitempty"`                                // as in SessionAttributes
+	DeadlineUs    uint64 `protobuf:"varint,822,opt,name=deadline_us,json=deadlineUs,proto3" json:"deadline_us,omitempty"` // likewise
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *SessionRow) Reset() {
 	*x = SessionRow{}
-	mi := &file_wire_log_proto_msgTypes[152]
+	mi := &file_wire_log_proto_msgTypes[155]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14100,7 +14307,7 @@ func (x *SessionRow) String() string {
 func (*SessionRow) ProtoMessage() {}
 
 func (x *SessionRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[152]
+	mi := &file_wire_log_proto_msgTypes[155]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14391,6 +14598,20 @@ func (x *SessionRow) GetIsNew() bool {
 	return false
 }
 
+func (x *SessionRow) GetUser() string {
+	if x != nil {
+		return x.User
+	}
+	return ""
+}
+
+func (x *SessionRow) GetDeadlineUs() uint64 {
+	if x != nil {
+		return x.DeadlineUs
+	}
+	return 0
+}
+
 type Migration struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
 	Id          uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"` // position of its BeginMigration
@@ -14422,7 +14643,7 @@ type Migration struct {
 
 func (x *Migration) Reset() {
 	*x = Migration{}
-	mi := &file_wire_log_proto_msgTypes[153]
+	mi := &file_wire_log_proto_msgTypes[156]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14434,7 +14655,7 @@ func (x *Migration) String() string {
 func (*Migration) ProtoMessage() {}
 
 func (x *Migration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[153]
+	mi := &file_wire_log_proto_msgTypes[156]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14632,7 +14853,7 @@ type Job struct {
 
 func (x *Job) Reset() {
 	*x = Job{}
-	mi := &file_wire_log_proto_msgTypes[154]
+	mi := &file_wire_log_proto_msgTypes[157]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14644,7 +14865,7 @@ func (x *Job) String() string {
 func (*Job) ProtoMessage() {}
 
 func (x *Job) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[154]
+	mi := &file_wire_log_proto_msgTypes[157]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14827,7 +15048,7 @@ type PauseBucket struct {
 
 func (x *PauseBucket) Reset() {
 	*x = PauseBucket{}
-	mi := &file_wire_log_proto_msgTypes[155]
+	mi := &file_wire_log_proto_msgTypes[158]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14839,7 +15060,7 @@ func (x *PauseBucket) String() string {
 func (*PauseBucket) ProtoMessage() {}
 
 func (x *PauseBucket) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[155]
+	mi := &file_wire_log_proto_msgTypes[158]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14877,7 +15098,7 @@ type Closed struct {
 
 func (x *Closed) Reset() {
 	*x = Closed{}
-	mi := &file_wire_log_proto_msgTypes[156]
+	mi := &file_wire_log_proto_msgTypes[159]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14889,7 +15110,7 @@ func (x *Closed) String() string {
 func (*Closed) ProtoMessage() {}
 
 func (x *Closed) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[156]
+	mi := &file_wire_log_proto_msgTypes[159]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14942,7 +15163,7 @@ type Revocation struct {
 
 func (x *Revocation) Reset() {
 	*x = Revocation{}
-	mi := &file_wire_log_proto_msgTypes[157]
+	mi := &file_wire_log_proto_msgTypes[160]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14954,7 +15175,7 @@ func (x *Revocation) String() string {
 func (*Revocation) ProtoMessage() {}
 
 func (x *Revocation) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[157]
+	mi := &file_wire_log_proto_msgTypes[160]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15011,7 +15232,7 @@ type Row struct {
 
 func (x *Row) Reset() {
 	*x = Row{}
-	mi := &file_wire_log_proto_msgTypes[158]
+	mi := &file_wire_log_proto_msgTypes[161]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15023,7 +15244,7 @@ func (x *Row) String() string {
 func (*Row) ProtoMessage() {}
 
 func (x *Row) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[158]
+	mi := &file_wire_log_proto_msgTypes[161]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15067,7 +15288,7 @@ type SnapshotRecord struct {
 
 func (x *SnapshotRecord) Reset() {
 	*x = SnapshotRecord{}
-	mi := &file_wire_log_proto_msgTypes[159]
+	mi := &file_wire_log_proto_msgTypes[162]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15079,7 +15300,7 @@ func (x *SnapshotRecord) String() string {
 func (*SnapshotRecord) ProtoMessage() {}
 
 func (x *SnapshotRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[159]
+	mi := &file_wire_log_proto_msgTypes[162]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15216,7 +15437,7 @@ type SnapshotBegin struct {
 
 func (x *SnapshotBegin) Reset() {
 	*x = SnapshotBegin{}
-	mi := &file_wire_log_proto_msgTypes[160]
+	mi := &file_wire_log_proto_msgTypes[163]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15228,7 +15449,7 @@ func (x *SnapshotBegin) String() string {
 func (*SnapshotBegin) ProtoMessage() {}
 
 func (x *SnapshotBegin) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[160]
+	mi := &file_wire_log_proto_msgTypes[163]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15258,7 +15479,7 @@ type SnapshotEnd struct {
 
 func (x *SnapshotEnd) Reset() {
 	*x = SnapshotEnd{}
-	mi := &file_wire_log_proto_msgTypes[161]
+	mi := &file_wire_log_proto_msgTypes[164]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15270,7 +15491,7 @@ func (x *SnapshotEnd) String() string {
 func (*SnapshotEnd) ProtoMessage() {}
 
 func (x *SnapshotEnd) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[161]
+	mi := &file_wire_log_proto_msgTypes[164]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15314,7 +15535,7 @@ type SlotRange struct {
 
 func (x *SlotRange) Reset() {
 	*x = SlotRange{}
-	mi := &file_wire_log_proto_msgTypes[162]
+	mi := &file_wire_log_proto_msgTypes[165]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15326,7 +15547,7 @@ func (x *SlotRange) String() string {
 func (*SlotRange) ProtoMessage() {}
 
 func (x *SlotRange) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[162]
+	mi := &file_wire_log_proto_msgTypes[165]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15372,7 +15593,7 @@ type Handoff struct {
 
 func (x *Handoff) Reset() {
 	*x = Handoff{}
-	mi := &file_wire_log_proto_msgTypes[163]
+	mi := &file_wire_log_proto_msgTypes[166]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15384,7 +15605,7 @@ func (x *Handoff) String() string {
 func (*Handoff) ProtoMessage() {}
 
 func (x *Handoff) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[163]
+	mi := &file_wire_log_proto_msgTypes[166]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15442,7 +15663,7 @@ type CellMember struct {
 
 func (x *CellMember) Reset() {
 	*x = CellMember{}
-	mi := &file_wire_log_proto_msgTypes[164]
+	mi := &file_wire_log_proto_msgTypes[167]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15454,7 +15675,7 @@ func (x *CellMember) String() string {
 func (*CellMember) ProtoMessage() {}
 
 func (x *CellMember) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[164]
+	mi := &file_wire_log_proto_msgTypes[167]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15505,7 +15726,7 @@ type CellList struct {
 
 func (x *CellList) Reset() {
 	*x = CellList{}
-	mi := &file_wire_log_proto_msgTypes[165]
+	mi := &file_wire_log_proto_msgTypes[168]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15517,7 +15738,7 @@ func (x *CellList) String() string {
 func (*CellList) ProtoMessage() {}
 
 func (x *CellList) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[165]
+	mi := &file_wire_log_proto_msgTypes[168]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15578,7 +15799,7 @@ type CellRecord struct {
 
 func (x *CellRecord) Reset() {
 	*x = CellRecord{}
-	mi := &file_wire_log_proto_msgTypes[166]
+	mi := &file_wire_log_proto_msgTypes[169]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15590,7 +15811,7 @@ func (x *CellRecord) String() string {
 func (*CellRecord) ProtoMessage() {}
 
 func (x *CellRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[166]
+	mi := &file_wire_log_proto_msgTypes[169]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15751,7 +15972,7 @@ type Settings struct {
 
 func (x *Settings) Reset() {
 	*x = Settings{}
-	mi := &file_wire_log_proto_msgTypes[167]
+	mi := &file_wire_log_proto_msgTypes[170]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15763,7 +15984,7 @@ func (x *Settings) String() string {
 func (*Settings) ProtoMessage() {}
 
 func (x *Settings) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[167]
+	mi := &file_wire_log_proto_msgTypes[170]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15891,7 +16112,7 @@ type RevocationRange struct {
 
 func (x *RevocationRange) Reset() {
 	*x = RevocationRange{}
-	mi := &file_wire_log_proto_msgTypes[168]
+	mi := &file_wire_log_proto_msgTypes[171]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15903,7 +16124,7 @@ func (x *RevocationRange) String() string {
 func (*RevocationRange) ProtoMessage() {}
 
 func (x *RevocationRange) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[168]
+	mi := &file_wire_log_proto_msgTypes[171]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15957,7 +16178,7 @@ type CellRow struct {
 
 func (x *CellRow) Reset() {
 	*x = CellRow{}
-	mi := &file_wire_log_proto_msgTypes[169]
+	mi := &file_wire_log_proto_msgTypes[172]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15969,7 +16190,7 @@ func (x *CellRow) String() string {
 func (*CellRow) ProtoMessage() {}
 
 func (x *CellRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[169]
+	mi := &file_wire_log_proto_msgTypes[172]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16069,7 +16290,7 @@ type CellRecovery struct {
 
 func (x *CellRecovery) Reset() {
 	*x = CellRecovery{}
-	mi := &file_wire_log_proto_msgTypes[170]
+	mi := &file_wire_log_proto_msgTypes[173]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16081,7 +16302,7 @@ func (x *CellRecovery) String() string {
 func (*CellRecovery) ProtoMessage() {}
 
 func (x *CellRecovery) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[170]
+	mi := &file_wire_log_proto_msgTypes[173]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16132,7 +16353,7 @@ type CellLink struct {
 
 func (x *CellLink) Reset() {
 	*x = CellLink{}
-	mi := &file_wire_log_proto_msgTypes[171]
+	mi := &file_wire_log_proto_msgTypes[174]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16144,7 +16365,7 @@ func (x *CellLink) String() string {
 func (*CellLink) ProtoMessage() {}
 
 func (x *CellLink) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[171]
+	mi := &file_wire_log_proto_msgTypes[174]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16229,7 +16450,7 @@ type MessageRef struct {
 
 func (x *MessageRef) Reset() {
 	*x = MessageRef{}
-	mi := &file_wire_log_proto_msgTypes[172]
+	mi := &file_wire_log_proto_msgTypes[175]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16241,7 +16462,7 @@ func (x *MessageRef) String() string {
 func (*MessageRef) ProtoMessage() {}
 
 func (x *MessageRef) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[172]
+	mi := &file_wire_log_proto_msgTypes[175]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16279,7 +16500,7 @@ type Receipt struct {
 
 func (x *Receipt) Reset() {
 	*x = Receipt{}
-	mi := &file_wire_log_proto_msgTypes[173]
+	mi := &file_wire_log_proto_msgTypes[176]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16291,7 +16512,7 @@ func (x *Receipt) String() string {
 func (*Receipt) ProtoMessage() {}
 
 func (x *Receipt) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[173]
+	mi := &file_wire_log_proto_msgTypes[176]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16338,7 +16559,7 @@ type Parcel struct {
 
 func (x *Parcel) Reset() {
 	*x = Parcel{}
-	mi := &file_wire_log_proto_msgTypes[174]
+	mi := &file_wire_log_proto_msgTypes[177]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16350,7 +16571,7 @@ func (x *Parcel) String() string {
 func (*Parcel) ProtoMessage() {}
 
 func (x *Parcel) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[174]
+	mi := &file_wire_log_proto_msgTypes[177]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16458,7 +16679,7 @@ type ParcelPage struct {
 
 func (x *ParcelPage) Reset() {
 	*x = ParcelPage{}
-	mi := &file_wire_log_proto_msgTypes[175]
+	mi := &file_wire_log_proto_msgTypes[178]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16470,7 +16691,7 @@ func (x *ParcelPage) String() string {
 func (*ParcelPage) ProtoMessage() {}
 
 func (x *ParcelPage) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[175]
+	mi := &file_wire_log_proto_msgTypes[178]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16525,7 +16746,7 @@ type ItemPiece struct {
 
 func (x *ItemPiece) Reset() {
 	*x = ItemPiece{}
-	mi := &file_wire_log_proto_msgTypes[176]
+	mi := &file_wire_log_proto_msgTypes[179]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16537,7 +16758,7 @@ func (x *ItemPiece) String() string {
 func (*ItemPiece) ProtoMessage() {}
 
 func (x *ItemPiece) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[176]
+	mi := &file_wire_log_proto_msgTypes[179]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16607,7 +16828,7 @@ type CopyItems struct {
 
 func (x *CopyItems) Reset() {
 	*x = CopyItems{}
-	mi := &file_wire_log_proto_msgTypes[177]
+	mi := &file_wire_log_proto_msgTypes[180]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16619,7 +16840,7 @@ func (x *CopyItems) String() string {
 func (*CopyItems) ProtoMessage() {}
 
 func (x *CopyItems) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[177]
+	mi := &file_wire_log_proto_msgTypes[180]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16690,7 +16911,7 @@ type ExportUnowned struct {
 
 func (x *ExportUnowned) Reset() {
 	*x = ExportUnowned{}
-	mi := &file_wire_log_proto_msgTypes[178]
+	mi := &file_wire_log_proto_msgTypes[181]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16702,7 +16923,7 @@ func (x *ExportUnowned) String() string {
 func (*ExportUnowned) ProtoMessage() {}
 
 func (x *ExportUnowned) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[178]
+	mi := &file_wire_log_proto_msgTypes[181]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16737,7 +16958,7 @@ type CellVersion struct {
 
 func (x *CellVersion) Reset() {
 	*x = CellVersion{}
-	mi := &file_wire_log_proto_msgTypes[179]
+	mi := &file_wire_log_proto_msgTypes[182]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16749,7 +16970,7 @@ func (x *CellVersion) String() string {
 func (*CellVersion) ProtoMessage() {}
 
 func (x *CellVersion) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[179]
+	mi := &file_wire_log_proto_msgTypes[182]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16787,7 +17008,7 @@ type NewCell struct {
 
 func (x *NewCell) Reset() {
 	*x = NewCell{}
-	mi := &file_wire_log_proto_msgTypes[180]
+	mi := &file_wire_log_proto_msgTypes[183]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16799,7 +17020,7 @@ func (x *NewCell) String() string {
 func (*NewCell) ProtoMessage() {}
 
 func (x *NewCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[180]
+	mi := &file_wire_log_proto_msgTypes[183]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16850,7 +17071,7 @@ type AddCell struct {
 
 func (x *AddCell) Reset() {
 	*x = AddCell{}
-	mi := &file_wire_log_proto_msgTypes[181]
+	mi := &file_wire_log_proto_msgTypes[184]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16862,7 +17083,7 @@ func (x *AddCell) String() string {
 func (*AddCell) ProtoMessage() {}
 
 func (x *AddCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[181]
+	mi := &file_wire_log_proto_msgTypes[184]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16899,7 +17120,7 @@ type SetCellState struct {
 
 func (x *SetCellState) Reset() {
 	*x = SetCellState{}
-	mi := &file_wire_log_proto_msgTypes[182]
+	mi := &file_wire_log_proto_msgTypes[185]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16911,7 +17132,7 @@ func (x *SetCellState) String() string {
 func (*SetCellState) ProtoMessage() {}
 
 func (x *SetCellState) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[182]
+	mi := &file_wire_log_proto_msgTypes[185]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16946,7 +17167,7 @@ type PauseHandoffs struct {
 
 func (x *PauseHandoffs) Reset() {
 	*x = PauseHandoffs{}
-	mi := &file_wire_log_proto_msgTypes[183]
+	mi := &file_wire_log_proto_msgTypes[186]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16958,7 +17179,7 @@ func (x *PauseHandoffs) String() string {
 func (*PauseHandoffs) ProtoMessage() {}
 
 func (x *PauseHandoffs) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[183]
+	mi := &file_wire_log_proto_msgTypes[186]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16986,7 +17207,7 @@ type RetireCell struct {
 
 func (x *RetireCell) Reset() {
 	*x = RetireCell{}
-	mi := &file_wire_log_proto_msgTypes[184]
+	mi := &file_wire_log_proto_msgTypes[187]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16998,7 +17219,7 @@ func (x *RetireCell) String() string {
 func (*RetireCell) ProtoMessage() {}
 
 func (x *RetireCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[184]
+	mi := &file_wire_log_proto_msgTypes[187]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17020,7 +17241,7 @@ type RemoveCell struct {
 
 func (x *RemoveCell) Reset() {
 	*x = RemoveCell{}
-	mi := &file_wire_log_proto_msgTypes[185]
+	mi := &file_wire_log_proto_msgTypes[188]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17032,7 +17253,7 @@ func (x *RemoveCell) String() string {
 func (*RemoveCell) ProtoMessage() {}
 
 func (x *RemoveCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[185]
+	mi := &file_wire_log_proto_msgTypes[188]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17065,7 +17286,7 @@ type CopyRoster struct {
 
 func (x *CopyRoster) Reset() {
 	*x = CopyRoster{}
-	mi := &file_wire_log_proto_msgTypes[186]
+	mi := &file_wire_log_proto_msgTypes[189]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17077,7 +17298,7 @@ func (x *CopyRoster) String() string {
 func (*CopyRoster) ProtoMessage() {}
 
 func (x *CopyRoster) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[186]
+	mi := &file_wire_log_proto_msgTypes[189]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17131,7 +17352,7 @@ type ExpectSlots struct {
 
 func (x *ExpectSlots) Reset() {
 	*x = ExpectSlots{}
-	mi := &file_wire_log_proto_msgTypes[187]
+	mi := &file_wire_log_proto_msgTypes[190]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17143,7 +17364,7 @@ func (x *ExpectSlots) String() string {
 func (*ExpectSlots) ProtoMessage() {}
 
 func (x *ExpectSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[187]
+	mi := &file_wire_log_proto_msgTypes[190]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17187,7 +17408,7 @@ type OfferSlots struct {
 
 func (x *OfferSlots) Reset() {
 	*x = OfferSlots{}
-	mi := &file_wire_log_proto_msgTypes[188]
+	mi := &file_wire_log_proto_msgTypes[191]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17199,7 +17420,7 @@ func (x *OfferSlots) String() string {
 func (*OfferSlots) ProtoMessage() {}
 
 func (x *OfferSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[188]
+	mi := &file_wire_log_proto_msgTypes[191]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17249,7 +17470,7 @@ type ImportSessions struct {
 
 func (x *ImportSessions) Reset() {
 	*x = ImportSessions{}
-	mi := &file_wire_log_proto_msgTypes[189]
+	mi := &file_wire_log_proto_msgTypes[192]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17261,7 +17482,7 @@ func (x *ImportSessions) String() string {
 func (*ImportSessions) ProtoMessage() {}
 
 func (x *ImportSessions) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[189]
+	mi := &file_wire_log_proto_msgTypes[192]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17366,7 +17587,7 @@ type CedeSlots struct {
 
 func (x *CedeSlots) Reset() {
 	*x = CedeSlots{}
-	mi := &file_wire_log_proto_msgTypes[190]
+	mi := &file_wire_log_proto_msgTypes[193]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17378,7 +17599,7 @@ func (x *CedeSlots) String() string {
 func (*CedeSlots) ProtoMessage() {}
 
 func (x *CedeSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[190]
+	mi := &file_wire_log_proto_msgTypes[193]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17410,7 +17631,7 @@ type OwnSlots struct {
 
 func (x *OwnSlots) Reset() {
 	*x = OwnSlots{}
-	mi := &file_wire_log_proto_msgTypes[191]
+	mi := &file_wire_log_proto_msgTypes[194]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17422,7 +17643,7 @@ func (x *OwnSlots) String() string {
 func (*OwnSlots) ProtoMessage() {}
 
 func (x *OwnSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[191]
+	mi := &file_wire_log_proto_msgTypes[194]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17472,7 +17693,7 @@ type ForgetSlots struct {
 
 func (x *ForgetSlots) Reset() {
 	*x = ForgetSlots{}
-	mi := &file_wire_log_proto_msgTypes[192]
+	mi := &file_wire_log_proto_msgTypes[195]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17484,7 +17705,7 @@ func (x *ForgetSlots) String() string {
 func (*ForgetSlots) ProtoMessage() {}
 
 func (x *ForgetSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[192]
+	mi := &file_wire_log_proto_msgTypes[195]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17515,7 +17736,7 @@ type DispatchMessages struct {
 
 func (x *DispatchMessages) Reset() {
 	*x = DispatchMessages{}
-	mi := &file_wire_log_proto_msgTypes[193]
+	mi := &file_wire_log_proto_msgTypes[196]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17527,7 +17748,7 @@ func (x *DispatchMessages) String() string {
 func (*DispatchMessages) ProtoMessage() {}
 
 func (x *DispatchMessages) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[193]
+	mi := &file_wire_log_proto_msgTypes[196]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17573,7 +17794,7 @@ type DeliverMessages struct {
 
 func (x *DeliverMessages) Reset() {
 	*x = DeliverMessages{}
-	mi := &file_wire_log_proto_msgTypes[194]
+	mi := &file_wire_log_proto_msgTypes[197]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17585,7 +17806,7 @@ func (x *DeliverMessages) String() string {
 func (*DeliverMessages) ProtoMessage() {}
 
 func (x *DeliverMessages) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[194]
+	mi := &file_wire_log_proto_msgTypes[197]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17637,7 +17858,7 @@ type SettleMessages struct {
 
 func (x *SettleMessages) Reset() {
 	*x = SettleMessages{}
-	mi := &file_wire_log_proto_msgTypes[195]
+	mi := &file_wire_log_proto_msgTypes[198]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17649,7 +17870,7 @@ func (x *SettleMessages) String() string {
 func (*SettleMessages) ProtoMessage() {}
 
 func (x *SettleMessages) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[195]
+	mi := &file_wire_log_proto_msgTypes[198]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17694,7 +17915,7 @@ type FenceCell struct {
 
 func (x *FenceCell) Reset() {
 	*x = FenceCell{}
-	mi := &file_wire_log_proto_msgTypes[196]
+	mi := &file_wire_log_proto_msgTypes[199]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17706,7 +17927,7 @@ func (x *FenceCell) String() string {
 func (*FenceCell) ProtoMessage() {}
 
 func (x *FenceCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[196]
+	mi := &file_wire_log_proto_msgTypes[199]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17748,7 +17969,7 @@ type CellReport struct {
 
 func (x *CellReport) Reset() {
 	*x = CellReport{}
-	mi := &file_wire_log_proto_msgTypes[197]
+	mi := &file_wire_log_proto_msgTypes[200]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17760,7 +17981,7 @@ func (x *CellReport) String() string {
 func (*CellReport) ProtoMessage() {}
 
 func (x *CellReport) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[197]
+	mi := &file_wire_log_proto_msgTypes[200]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17840,7 +18061,7 @@ type ReconcileCell struct {
 
 func (x *ReconcileCell) Reset() {
 	*x = ReconcileCell{}
-	mi := &file_wire_log_proto_msgTypes[198]
+	mi := &file_wire_log_proto_msgTypes[201]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17852,7 +18073,7 @@ func (x *ReconcileCell) String() string {
 func (*ReconcileCell) ProtoMessage() {}
 
 func (x *ReconcileCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[198]
+	mi := &file_wire_log_proto_msgTypes[201]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17887,7 +18108,7 @@ type PurgeSessions struct {
 
 func (x *PurgeSessions) Reset() {
 	*x = PurgeSessions{}
-	mi := &file_wire_log_proto_msgTypes[199]
+	mi := &file_wire_log_proto_msgTypes[202]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17899,7 +18120,7 @@ func (x *PurgeSessions) String() string {
 func (*PurgeSessions) ProtoMessage() {}
 
 func (x *PurgeSessions) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[199]
+	mi := &file_wire_log_proto_msgTypes[202]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17921,7 +18142,7 @@ type BeginErasure struct {
 
 func (x *BeginErasure) Reset() {
 	*x = BeginErasure{}
-	mi := &file_wire_log_proto_msgTypes[200]
+	mi := &file_wire_log_proto_msgTypes[203]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17933,7 +18154,7 @@ func (x *BeginErasure) String() string {
 func (*BeginErasure) ProtoMessage() {}
 
 func (x *BeginErasure) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[200]
+	mi := &file_wire_log_proto_msgTypes[203]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17962,7 +18183,7 @@ type SweepErasure struct {
 
 func (x *SweepErasure) Reset() {
 	*x = SweepErasure{}
-	mi := &file_wire_log_proto_msgTypes[201]
+	mi := &file_wire_log_proto_msgTypes[204]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17974,7 +18195,7 @@ func (x *SweepErasure) String() string {
 func (*SweepErasure) ProtoMessage() {}
 
 func (x *SweepErasure) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[201]
+	mi := &file_wire_log_proto_msgTypes[204]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18010,7 +18231,7 @@ type Erasure struct {
 
 func (x *Erasure) Reset() {
 	*x = Erasure{}
-	mi := &file_wire_log_proto_msgTypes[202]
+	mi := &file_wire_log_proto_msgTypes[205]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18022,7 +18243,7 @@ func (x *Erasure) String() string {
 func (*Erasure) ProtoMessage() {}
 
 func (x *Erasure) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[202]
+	mi := &file_wire_log_proto_msgTypes[205]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18100,7 +18321,7 @@ type Suspects_Run struct {
 
 func (x *Suspects_Run) Reset() {
 	*x = Suspects_Run{}
-	mi := &file_wire_log_proto_msgTypes[203]
+	mi := &file_wire_log_proto_msgTypes[206]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18112,7 +18333,7 @@ func (x *Suspects_Run) String() string {
 func (*Suspects_Run) ProtoMessage() {}
 
 func (x *Suspects_Run) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[203]
+	mi := &file_wire_log_proto_msgTypes[206]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18452,7 +18673,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\akey_low\x18\x02 \x01(\x04R\x06keyLow\x12\x14\n" +
 	"\x05share\x18\x03 \x01(\x04R\x05share\x12\x16\n" +
 	"\x06digest\x18\x04 \x01(\x04R\x06digest\x12\x16\n" +
-	"\x06secret\x18\x05 \x01(\x04R\x06secret\"\x8c\b\n" +
+	"\x06secret\x18\x05 \x01(\x04R\x06secret\"\x88\t\n" +
 	"\x05Write\x12\x18\n" +
 	"\asession\x18\x01 \x01(\tR\asession\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12*\n" +
@@ -18461,7 +18682,8 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x04node\x18\x05 \x01(\v2\x19.baton.wire.v1.NodeOriginH\x00R\x04node\x122\n" +
 	"\x05timer\x18\x06 \x01(\v2\x1a.baton.wire.v1.TimerOriginH\x00R\x05timer\x125\n" +
 	"\bdelivery\x18\a \x01(\v2\x17.baton.wire.v1.DeliveryH\x00R\bdelivery\x12/\n" +
-	"\x04hook\x18\v \x01(\v2\x19.baton.wire.v1.HookOriginH\x00R\x04hook\x12\x12\n" +
+	"\x04hook\x18\v \x01(\v2\x19.baton.wire.v1.HookOriginH\x00R\x04hook\x128\n" +
+	"\aunowned\x18\x15 \x01(\v2\x1c.baton.wire.v1.UnownedOriginH\x00R\aunowned\x12\x12\n" +
 	"\x04seen\x18\r \x01(\x04R\x04seen\x12\x18\n" +
 	"\afollows\x18\x0e \x01(\bR\afollows\x12\x16\n" +
 	"\x06digest\x18\f \x01(\x04R\x06digest\x12*\n" +
@@ -18481,10 +18703,25 @@ const file_wire_log_proto_rawDesc = "" +
 	"\rshared_values\x18& \x03(\fR\fsharedValues\x120\n" +
 	"\alisting\x18- \x01(\v2\x16.baton.wire.v1.ListingR\alisting\x12\x17\n" +
 	"\ano_room\x18% \x01(\bR\x06noRoom\x12\x15\n" +
-	"\x06ttl_us\x182 \x01(\x04R\x05ttlUs\x12\x12\n" +
+	"\x06ttl_us\x182 \x01(\x04R\x05ttlUs\x12@\n" +
+	"\n" +
+	"attributes\x18\x16 \x01(\v2 .baton.wire.v1.SessionAttributesR\n" +
+	"attributes\x12\x12\n" +
 	"\x04user\x18\x13 \x01(\fR\x04user\x12\x1b\n" +
 	"\tby_opener\x18\x14 \x01(\bR\bbyOpenerB\b\n" +
-	"\x06origin\"M\n" +
+	"\x06origin\"q\n" +
+	"\rUnownedOrigin\x120\n" +
+	"\x06record\x18\x01 \x01(\v2\x18.baton.wire.v1.KeyedCallR\x06record\x12.\n" +
+	"\x04open\x18\x02 \x01(\v2\x1a.baton.wire.v1.UnownedOpenR\x04open\"_\n" +
+	"\vUnownedOpen\x12\x14\n" +
+	"\x05token\x18\x01 \x01(\tR\x05token\x12#\n" +
+	"\rstate_version\x18\x02 \x01(\rR\fstateVersion\x12\x15\n" +
+	"\x06is_new\x18\x03 \x01(\bR\x05isNew\"_\n" +
+	"\x11SessionAttributes\x12\x12\n" +
+	"\x04user\x18\x01 \x01(\tR\x04user\x12\x15\n" +
+	"\x06ttl_us\x18\x02 \x01(\x04R\x05ttlUs\x12\x1f\n" +
+	"\vdeadline_us\x18\x03 \x01(\x04R\n" +
+	"deadlineUs\"M\n" +
 	"\aListing\x12\x12\n" +
 	"\x04tags\x18\x01 \x03(\tR\x04tags\x12\x14\n" +
 	"\x05order\x18\x02 \x01(\x12R\x05order\x12\x18\n" +
@@ -18713,7 +18950,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\fCloseUnowned\x12\x18\n" +
 	"\asession\x18\x01 \x01(\tR\asession\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12*\n" +
-	"\x03key\x18\x03 \x01(\v2\x18.baton.wire.v1.KeyedCallR\x03key\"\x82\x03\n" +
+	"\x03key\x18\x03 \x01(\v2\x18.baton.wire.v1.KeyedCallR\x03key\"\xb7\x03\n" +
 	"\fBeginRestore\x12\x18\n" +
 	"\asession\x18\x01 \x01(\tR\asession\x12\x14\n" +
 	"\x05nonce\x18\x02 \x01(\fR\x05nonce\x12\x1c\n" +
@@ -18730,7 +18967,10 @@ const file_wire_log_proto_rawDesc = "" +
 	"\aaddress\x18\f \x01(\fR\aaddress\x12\x14\n" +
 	"\x05token\x18\r \x01(\tR\x05token\x12#\n" +
 	"\rstate_version\x18\x0e \x01(\rR\fstateVersion\x12\x15\n" +
-	"\x06is_new\x18\x0f \x01(\bR\x05isNew\"\xa0\x01\n" +
+	"\x06is_new\x18\x0f \x01(\bR\x05isNew\x12\x12\n" +
+	"\x04user\x18\x10 \x01(\tR\x04user\x12\x1f\n" +
+	"\vdeadline_us\x18\x11 \x01(\x04R\n" +
+	"deadlineUs\"\xa0\x01\n" +
 	"\fStageRestore\x12\x18\n" +
 	"\asession\x18\x01 \x01(\tR\asession\x12\x14\n" +
 	"\x05nonce\x18\x02 \x01(\fR\x05nonce\x12\x18\n" +
@@ -19396,7 +19636,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\tmigration\x18\b \x01(\x04R\tmigration\x12\x19\n" +
 	"\bpause_us\x18\t \x01(\x04R\apauseUs\x12#\n" +
 	"\rprocess_ended\x18\n" +
-	" \x01(\bR\fprocessEnded\"\xb2\v\n" +
+	" \x01(\bR\fprocessEnded\"\xe9\v\n" +
 	"\n" +
 	"SessionRow\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1f\n" +
@@ -19448,7 +19688,10 @@ const file_wire_log_proto_rawDesc = "" +
 	"\apartial\x18\x16 \x01(\bR\apartial\x120\n" +
 	"\alisting\x18- \x01(\v2\x16.baton.wire.v1.ListingR\alisting\x12;\n" +
 	"\vcollections\x18( \x03(\v2\x19.baton.wire.v1.CollectionR\vcollections\x12\x16\n" +
-	"\x06is_new\x18\xb4\x06 \x01(\bR\x05isNew\"\xa8\x05\n" +
+	"\x06is_new\x18\xb4\x06 \x01(\bR\x05isNew\x12\x13\n" +
+	"\x04user\x18\xb5\x06 \x01(\tR\x04user\x12 \n" +
+	"\vdeadline_us\x18\xb6\x06 \x01(\x04R\n" +
+	"deadlineUs\"\xa8\x05\n" +
 	"\tMigration\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x14\n" +
 	"\x05nonce\x18\x02 \x01(\fR\x05nonce\x12\x18\n" +
@@ -19896,7 +20139,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x12CELL_STATE_LEAVING\x10\x03B.Z,github.com/baton-cluster/baton/internal/wireb\x06proto3"
 
 var file_wire_log_proto_enumTypes = make([]protoimpl.EnumInfo, 13)
-var file_wire_log_proto_msgTypes = make([]protoimpl.MessageInfo, 204)
+var file_wire_log_proto_msgTypes = make([]protoimpl.MessageInfo, 207)
 var file_wire_log_proto_goTypes = []any{
 	(WorkerState)(0),          // 0: baton.wire.v1.WorkerState
 	(TimerKind)(0),            // 1: baton.wire.v1.TimerKind
@@ -19939,186 +20182,189 @@ var file_wire_log_proto_goTypes = []any{
 	(*Reply)(nil),             // 38: baton.wire.v1.Reply
 	(*KeyedCall)(nil),         // 39: baton.wire.v1.KeyedCall
 	(*Write)(nil),             // 40: baton.wire.v1.Write
-	(*Listing)(nil),           // 41: baton.wire.v1.Listing
-	(*ClientOrigin)(nil),      // 42: baton.wire.v1.ClientOrigin
-	(*NodeOrigin)(nil),        // 43: baton.wire.v1.NodeOrigin
-	(*TimerOrigin)(nil),       // 44: baton.wire.v1.TimerOrigin
-	(*Delivery)(nil),          // 45: baton.wire.v1.Delivery
-	(*HookOrigin)(nil),        // 46: baton.wire.v1.HookOrigin
-	(*Message)(nil),           // 47: baton.wire.v1.Message
-	(*MessageOpen)(nil),       // 48: baton.wire.v1.MessageOpen
-	(*Member)(nil),            // 49: baton.wire.v1.Member
-	(*MemberChange)(nil),      // 50: baton.wire.v1.MemberChange
-	(*TimerID)(nil),           // 51: baton.wire.v1.TimerID
-	(*Timer)(nil),             // 52: baton.wire.v1.Timer
-	(*TimerChange)(nil),       // 53: baton.wire.v1.TimerChange
-	(*Attempt)(nil),           // 54: baton.wire.v1.Attempt
-	(*AttemptRef)(nil),        // 55: baton.wire.v1.AttemptRef
-	(*TimerState)(nil),        // 56: baton.wire.v1.TimerState
-	(*StreamRecord)(nil),      // 57: baton.wire.v1.StreamRecord
-	(*TaskLosses)(nil),        // 58: baton.wire.v1.TaskLosses
-	(*FailedWork)(nil),        // 59: baton.wire.v1.FailedWork
-	(*ResolveFailure)(nil),    // 60: baton.wire.v1.ResolveFailure
-	(*TaskReport)(nil),        // 61: baton.wire.v1.TaskReport
-	(*StepReport)(nil),        // 62: baton.wire.v1.StepReport
-	(*StreamSend)(nil),        // 63: baton.wire.v1.StreamSend
-	(*TaskReceipt)(nil),       // 64: baton.wire.v1.TaskReceipt
-	(*TaskCall)(nil),          // 65: baton.wire.v1.TaskCall
-	(*Cancel)(nil),            // 66: baton.wire.v1.Cancel
-	(*Ack)(nil),               // 67: baton.wire.v1.Ack
-	(*CloseSession)(nil),      // 68: baton.wire.v1.CloseSession
-	(*RenewSession)(nil),      // 69: baton.wire.v1.RenewSession
-	(*CloseUnowned)(nil),      // 70: baton.wire.v1.CloseUnowned
-	(*BeginRestore)(nil),      // 71: baton.wire.v1.BeginRestore
-	(*StageRestore)(nil),      // 72: baton.wire.v1.StageRestore
-	(*RestorePage)(nil),       // 73: baton.wire.v1.RestorePage
-	(*EndRestore)(nil),        // 74: baton.wire.v1.EndRestore
-	(*RecordRefusal)(nil),     // 75: baton.wire.v1.RecordRefusal
-	(*OpenKeys)(nil),          // 76: baton.wire.v1.OpenKeys
-	(*Assign)(nil),            // 77: baton.wire.v1.Assign
-	(*Inherit)(nil),           // 78: baton.wire.v1.Inherit
-	(*Expire)(nil),            // 79: baton.wire.v1.Expire
-	(*BeginMigration)(nil),    // 80: baton.wire.v1.BeginMigration
-	(*Label)(nil),             // 81: baton.wire.v1.Label
-	(*CommitPivot)(nil),       // 82: baton.wire.v1.CommitPivot
-	(*BatchedPivot)(nil),      // 83: baton.wire.v1.BatchedPivot
-	(*AbortMigration)(nil),    // 84: baton.wire.v1.AbortMigration
-	(*EndMigration)(nil),      // 85: baton.wire.v1.EndMigration
-	(*MoveIdle)(nil),          // 86: baton.wire.v1.MoveIdle
-	(*Sleep)(nil),             // 87: baton.wire.v1.Sleep
-	(*ReportDisk)(nil),        // 88: baton.wire.v1.ReportDisk
-	(*ReportLag)(nil),         // 89: baton.wire.v1.ReportLag
-	(*ReportApps)(nil),        // 90: baton.wire.v1.ReportApps
-	(*ReadMarker)(nil),        // 91: baton.wire.v1.ReadMarker
-	(*Locate)(nil),            // 92: baton.wire.v1.Locate
-	(*Tick)(nil),              // 93: baton.wire.v1.Tick
-	(*SyncTime)(nil),          // 94: baton.wire.v1.SyncTime
-	(*Pace)(nil),              // 95: baton.wire.v1.Pace
-	(*PlannedMove)(nil),       // 96: baton.wire.v1.PlannedMove
-	(*StartJob)(nil),          // 97: baton.wire.v1.StartJob
-	(*UpdateJob)(nil),         // 98: baton.wire.v1.UpdateJob
-	(*EndJob)(nil),            // 99: baton.wire.v1.EndJob
-	(*RotateKeys)(nil),        // 100: baton.wire.v1.RotateKeys
-	(*MakeJoinToken)(nil),     // 101: baton.wire.v1.MakeJoinToken
-	(*UseJoinToken)(nil),      // 102: baton.wire.v1.UseJoinToken
-	(*RevokeJoinToken)(nil),   // 103: baton.wire.v1.RevokeJoinToken
-	(*KeyWrite)(nil),          // 104: baton.wire.v1.KeyWrite
-	(*KeyOp)(nil),             // 105: baton.wire.v1.KeyOp
-	(*KeyReply)(nil),          // 106: baton.wire.v1.KeyReply
-	(*KeyAnswer)(nil),         // 107: baton.wire.v1.KeyAnswer
-	(*KeyRow)(nil),            // 108: baton.wire.v1.KeyRow
-	(*KeyHistory)(nil),        // 109: baton.wire.v1.KeyHistory
-	(*KeyRemoval)(nil),        // 110: baton.wire.v1.KeyRemoval
-	(*KeyWriter)(nil),         // 111: baton.wire.v1.KeyWriter
-	(*KeyAnswered)(nil),       // 112: baton.wire.v1.KeyAnswered
-	(*SetLimits)(nil),         // 113: baton.wire.v1.SetLimits
-	(*AccessRules)(nil),       // 114: baton.wire.v1.AccessRules
-	(*AccessRule)(nil),        // 115: baton.wire.v1.AccessRule
-	(*Tuning)(nil),            // 116: baton.wire.v1.Tuning
-	(*Quota)(nil),             // 117: baton.wire.v1.Quota
-	(*KeyQuota)(nil),          // 118: baton.wire.v1.KeyQuota
-	(*NoteAct)(nil),           // 119: baton.wire.v1.NoteAct
-	(*Revoke)(nil),            // 120: baton.wire.v1.Revoke
-	(*APIToken)(nil),          // 121: baton.wire.v1.APIToken
-	(*CreateAPIToken)(nil),    // 122: baton.wire.v1.CreateAPIToken
-	(*Maker)(nil),             // 123: baton.wire.v1.Maker
-	(*Trust)(nil),             // 124: baton.wire.v1.Trust
-	(*Credential)(nil),        // 125: baton.wire.v1.Credential
-	(*Succession)(nil),        // 126: baton.wire.v1.Succession
-	(*SealedKeys)(nil),        // 127: baton.wire.v1.SealedKeys
-	(*BackupPolicy)(nil),      // 128: baton.wire.v1.BackupPolicy
-	(*BackupMakers)(nil),      // 129: baton.wire.v1.BackupMakers
-	(*BackupPause)(nil),       // 130: baton.wire.v1.BackupPause
-	(*SetBackupPolicy)(nil),   // 131: baton.wire.v1.SetBackupPolicy
-	(*ArchiveProgress)(nil),   // 132: baton.wire.v1.ArchiveProgress
-	(*ArchiveManifest)(nil),   // 133: baton.wire.v1.ArchiveManifest
-	(*ArchiveSpan)(nil),       // 134: baton.wire.v1.ArchiveSpan
-	(*ArchiveClock)(nil),      // 135: baton.wire.v1.ArchiveClock
-	(*TimeDoubt)(nil),         // 136: baton.wire.v1.TimeDoubt
-	(*ArchiveInspection)(nil), // 137: baton.wire.v1.ArchiveInspection
-	(*NoteArchive)(nil),       // 138: baton.wire.v1.NoteArchive
-	(*ArchivedFile)(nil),      // 139: baton.wire.v1.ArchivedFile
-	(*SegmentRecord)(nil),     // 140: baton.wire.v1.SegmentRecord
-	(*SegmentBegin)(nil),      // 141: baton.wire.v1.SegmentBegin
-	(*SegmentEntry)(nil),      // 142: baton.wire.v1.SegmentEntry
-	(*SegmentEnd)(nil),        // 143: baton.wire.v1.SegmentEnd
-	(*SetTrust)(nil),          // 144: baton.wire.v1.SetTrust
-	(*LockOut)(nil),           // 145: baton.wire.v1.LockOut
-	(*RevokeAPIToken)(nil),    // 146: baton.wire.v1.RevokeAPIToken
-	(*LiftRevocation)(nil),    // 147: baton.wire.v1.LiftRevocation
-	(*ReplaceSecret)(nil),     // 148: baton.wire.v1.ReplaceSecret
-	(*NoteRun)(nil),           // 149: baton.wire.v1.NoteRun
-	(*Suspects)(nil),          // 150: baton.wire.v1.Suspects
-	(*RaiseLevel)(nil),        // 151: baton.wire.v1.RaiseLevel
-	(*ClusterRow)(nil),        // 152: baton.wire.v1.ClusterRow
-	(*WallClock)(nil),         // 153: baton.wire.v1.WallClock
-	(*TimeJump)(nil),          // 154: baton.wire.v1.TimeJump
-	(*OperatorAct)(nil),       // 155: baton.wire.v1.OperatorAct
-	(*JoinToken)(nil),         // 156: baton.wire.v1.JoinToken
-	(*JoinTokenUse)(nil),      // 157: baton.wire.v1.JoinTokenUse
-	(*KeyGeneration)(nil),     // 158: baton.wire.v1.KeyGeneration
-	(*WorkerRow)(nil),         // 159: baton.wire.v1.WorkerRow
-	(*Attachment)(nil),        // 160: baton.wire.v1.Attachment
-	(*CachedReply)(nil),       // 161: baton.wire.v1.CachedReply
-	(*ClientWindow)(nil),      // 162: baton.wire.v1.ClientWindow
-	(*Push)(nil),              // 163: baton.wire.v1.Push
-	(*OwnerChange)(nil),       // 164: baton.wire.v1.OwnerChange
-	(*SessionRow)(nil),        // 165: baton.wire.v1.SessionRow
-	(*Migration)(nil),         // 166: baton.wire.v1.Migration
-	(*Job)(nil),               // 167: baton.wire.v1.Job
-	(*PauseBucket)(nil),       // 168: baton.wire.v1.PauseBucket
-	(*Closed)(nil),            // 169: baton.wire.v1.Closed
-	(*Revocation)(nil),        // 170: baton.wire.v1.Revocation
-	(*Row)(nil),               // 171: baton.wire.v1.Row
-	(*SnapshotRecord)(nil),    // 172: baton.wire.v1.SnapshotRecord
-	(*SnapshotBegin)(nil),     // 173: baton.wire.v1.SnapshotBegin
-	(*SnapshotEnd)(nil),       // 174: baton.wire.v1.SnapshotEnd
-	(*SlotRange)(nil),         // 175: baton.wire.v1.SlotRange
-	(*Handoff)(nil),           // 176: baton.wire.v1.Handoff
-	(*CellMember)(nil),        // 177: baton.wire.v1.CellMember
-	(*CellList)(nil),          // 178: baton.wire.v1.CellList
-	(*CellRecord)(nil),        // 179: baton.wire.v1.CellRecord
-	(*Settings)(nil),          // 180: baton.wire.v1.Settings
-	(*RevocationRange)(nil),   // 181: baton.wire.v1.RevocationRange
-	(*CellRow)(nil),           // 182: baton.wire.v1.CellRow
-	(*CellRecovery)(nil),      // 183: baton.wire.v1.CellRecovery
-	(*CellLink)(nil),          // 184: baton.wire.v1.CellLink
-	(*MessageRef)(nil),        // 185: baton.wire.v1.MessageRef
-	(*Receipt)(nil),           // 186: baton.wire.v1.Receipt
-	(*Parcel)(nil),            // 187: baton.wire.v1.Parcel
-	(*ParcelPage)(nil),        // 188: baton.wire.v1.ParcelPage
-	(*ItemPiece)(nil),         // 189: baton.wire.v1.ItemPiece
-	(*CopyItems)(nil),         // 190: baton.wire.v1.CopyItems
-	(*ExportUnowned)(nil),     // 191: baton.wire.v1.ExportUnowned
-	(*CellVersion)(nil),       // 192: baton.wire.v1.CellVersion
-	(*NewCell)(nil),           // 193: baton.wire.v1.NewCell
-	(*AddCell)(nil),           // 194: baton.wire.v1.AddCell
-	(*SetCellState)(nil),      // 195: baton.wire.v1.SetCellState
-	(*PauseHandoffs)(nil),     // 196: baton.wire.v1.PauseHandoffs
-	(*RetireCell)(nil),        // 197: baton.wire.v1.RetireCell
-	(*RemoveCell)(nil),        // 198: baton.wire.v1.RemoveCell
-	(*CopyRoster)(nil),        // 199: baton.wire.v1.CopyRoster
-	(*ExpectSlots)(nil),       // 200: baton.wire.v1.ExpectSlots
-	(*OfferSlots)(nil),        // 201: baton.wire.v1.OfferSlots
-	(*ImportSessions)(nil),    // 202: baton.wire.v1.ImportSessions
-	(*CedeSlots)(nil),         // 203: baton.wire.v1.CedeSlots
-	(*OwnSlots)(nil),          // 204: baton.wire.v1.OwnSlots
-	(*ForgetSlots)(nil),       // 205: baton.wire.v1.ForgetSlots
-	(*DispatchMessages)(nil),  // 206: baton.wire.v1.DispatchMessages
-	(*DeliverMessages)(nil),   // 207: baton.wire.v1.DeliverMessages
-	(*SettleMessages)(nil),    // 208: baton.wire.v1.SettleMessages
-	(*FenceCell)(nil),         // 209: baton.wire.v1.FenceCell
-	(*CellReport)(nil),        // 210: baton.wire.v1.CellReport
-	(*ReconcileCell)(nil),     // 211: baton.wire.v1.ReconcileCell
-	(*PurgeSessions)(nil),     // 212: baton.wire.v1.PurgeSessions
-	(*BeginErasure)(nil),      // 213: baton.wire.v1.BeginErasure
-	(*SweepErasure)(nil),      // 214: baton.wire.v1.SweepErasure
-	(*Erasure)(nil),           // 215: baton.wire.v1.Erasure
-	(*Suspects_Run)(nil),      // 216: baton.wire.v1.Suspects.Run
-	(Code)(0),                 // 217: baton.wire.v1.Code
-	(*Login)(nil),             // 218: baton.wire.v1.Login
-	(*StreamEnd)(nil),         // 219: baton.wire.v1.StreamEnd
-	(Permission)(0),           // 220: baton.wire.v1.Permission
+	(*UnownedOrigin)(nil),     // 41: baton.wire.v1.UnownedOrigin
+	(*UnownedOpen)(nil),       // 42: baton.wire.v1.UnownedOpen
+	(*SessionAttributes)(nil), // 43: baton.wire.v1.SessionAttributes
+	(*Listing)(nil),           // 44: baton.wire.v1.Listing
+	(*ClientOrigin)(nil),      // 45: baton.wire.v1.ClientOrigin
+	(*NodeOrigin)(nil),        // 46: baton.wire.v1.NodeOrigin
+	(*TimerOrigin)(nil),       // 47: baton.wire.v1.TimerOrigin
+	(*Delivery)(nil),          // 48: baton.wire.v1.Delivery
+	(*HookOrigin)(nil),        // 49: baton.wire.v1.HookOrigin
+	(*Message)(nil),           // 50: baton.wire.v1.Message
+	(*MessageOpen)(nil),       // 51: baton.wire.v1.MessageOpen
+	(*Member)(nil),            // 52: baton.wire.v1.Member
+	(*MemberChange)(nil),      // 53: baton.wire.v1.MemberChange
+	(*TimerID)(nil),           // 54: baton.wire.v1.TimerID
+	(*Timer)(nil),             // 55: baton.wire.v1.Timer
+	(*TimerChange)(nil),       // 56: baton.wire.v1.TimerChange
+	(*Attempt)(nil),           // 57: baton.wire.v1.Attempt
+	(*AttemptRef)(nil),        // 58: baton.wire.v1.AttemptRef
+	(*TimerState)(nil),        // 59: baton.wire.v1.TimerState
+	(*StreamRecord)(nil),      // 60: baton.wire.v1.StreamRecord
+	(*TaskLosses)(nil),        // 61: baton.wire.v1.TaskLosses
+	(*FailedWork)(nil),        // 62: baton.wire.v1.FailedWork
+	(*ResolveFailure)(nil),    // 63: baton.wire.v1.ResolveFailure
+	(*TaskReport)(nil),        // 64: baton.wire.v1.TaskReport
+	(*StepReport)(nil),        // 65: baton.wire.v1.StepReport
+	(*StreamSend)(nil),        // 66: baton.wire.v1.StreamSend
+	(*TaskReceipt)(nil),       // 67: baton.wire.v1.TaskReceipt
+	(*TaskCall)(nil),          // 68: baton.wire.v1.TaskCall
+	(*Cancel)(nil),            // 69: baton.wire.v1.Cancel
+	(*Ack)(nil),               // 70: baton.wire.v1.Ack
+	(*CloseSession)(nil),      // 71: baton.wire.v1.CloseSession
+	(*RenewSession)(nil),      // 72: baton.wire.v1.RenewSession
+	(*CloseUnowned)(nil),      // 73: baton.wire.v1.CloseUnowned
+	(*BeginRestore)(nil),      // 74: baton.wire.v1.BeginRestore
+	(*StageRestore)(nil),      // 75: baton.wire.v1.StageRestore
+	(*RestorePage)(nil),       // 76: baton.wire.v1.RestorePage
+	(*EndRestore)(nil),        // 77: baton.wire.v1.EndRestore
+	(*RecordRefusal)(nil),     // 78: baton.wire.v1.RecordRefusal
+	(*OpenKeys)(nil),          // 79: baton.wire.v1.OpenKeys
+	(*Assign)(nil),            // 80: baton.wire.v1.Assign
+	(*Inherit)(nil),           // 81: baton.wire.v1.Inherit
+	(*Expire)(nil),            // 82: baton.wire.v1.Expire
+	(*BeginMigration)(nil),    // 83: baton.wire.v1.BeginMigration
+	(*Label)(nil),             // 84: baton.wire.v1.Label
+	(*CommitPivot)(nil),       // 85: baton.wire.v1.CommitPivot
+	(*BatchedPivot)(nil),      // 86: baton.wire.v1.BatchedPivot
+	(*AbortMigration)(nil),    // 87: baton.wire.v1.AbortMigration
+	(*EndMigration)(nil),      // 88: baton.wire.v1.EndMigration
+	(*MoveIdle)(nil),          // 89: baton.wire.v1.MoveIdle
+	(*Sleep)(nil),             // 90: baton.wire.v1.Sleep
+	(*ReportDisk)(nil),        // 91: baton.wire.v1.ReportDisk
+	(*ReportLag)(nil),         // 92: baton.wire.v1.ReportLag
+	(*ReportApps)(nil),        // 93: baton.wire.v1.ReportApps
+	(*ReadMarker)(nil),        // 94: baton.wire.v1.ReadMarker
+	(*Locate)(nil),            // 95: baton.wire.v1.Locate
+	(*Tick)(nil),              // 96: baton.wire.v1.Tick
+	(*SyncTime)(nil),          // 97: baton.wire.v1.SyncTime
+	(*Pace)(nil),              // 98: baton.wire.v1.Pace
+	(*PlannedMove)(nil),       // 99: baton.wire.v1.PlannedMove
+	(*StartJob)(nil),          // 100: baton.wire.v1.StartJob
+	(*UpdateJob)(nil),         // 101: baton.wire.v1.UpdateJob
+	(*EndJob)(nil),            // 102: baton.wire.v1.EndJob
+	(*RotateKeys)(nil),        // 103: baton.wire.v1.RotateKeys
+	(*MakeJoinToken)(nil),     // 104: baton.wire.v1.MakeJoinToken
+	(*UseJoinToken)(nil),      // 105: baton.wire.v1.UseJoinToken
+	(*RevokeJoinToken)(nil),   // 106: baton.wire.v1.RevokeJoinToken
+	(*KeyWrite)(nil),          // 107: baton.wire.v1.KeyWrite
+	(*KeyOp)(nil),             // 108: baton.wire.v1.KeyOp
+	(*KeyReply)(nil),          // 109: baton.wire.v1.KeyReply
+	(*KeyAnswer)(nil),         // 110: baton.wire.v1.KeyAnswer
+	(*KeyRow)(nil),            // 111: baton.wire.v1.KeyRow
+	(*KeyHistory)(nil),        // 112: baton.wire.v1.KeyHistory
+	(*KeyRemoval)(nil),        // 113: baton.wire.v1.KeyRemoval
+	(*KeyWriter)(nil),         // 114: baton.wire.v1.KeyWriter
+	(*KeyAnswered)(nil),       // 115: baton.wire.v1.KeyAnswered
+	(*SetLimits)(nil),         // 116: baton.wire.v1.SetLimits
+	(*AccessRules)(nil),       // 117: baton.wire.v1.AccessRules
+	(*AccessRule)(nil),        // 118: baton.wire.v1.AccessRule
+	(*Tuning)(nil),            // 119: baton.wire.v1.Tuning
+	(*Quota)(nil),             // 120: baton.wire.v1.Quota
+	(*KeyQuota)(nil),          // 121: baton.wire.v1.KeyQuota
+	(*NoteAct)(nil),           // 122: baton.wire.v1.NoteAct
+	(*Revoke)(nil),            // 123: baton.wire.v1.Revoke
+	(*APIToken)(nil),          // 124: baton.wire.v1.APIToken
+	(*CreateAPIToken)(nil),    // 125: baton.wire.v1.CreateAPIToken
+	(*Maker)(nil),             // 126: baton.wire.v1.Maker
+	(*Trust)(nil),             // 127: baton.wire.v1.Trust
+	(*Credential)(nil),        // 128: baton.wire.v1.Credential
+	(*Succession)(nil),        // 129: baton.wire.v1.Succession
+	(*SealedKeys)(nil),        // 130: baton.wire.v1.SealedKeys
+	(*BackupPolicy)(nil),      // 131: baton.wire.v1.BackupPolicy
+	(*BackupMakers)(nil),      // 132: baton.wire.v1.BackupMakers
+	(*BackupPause)(nil),       // 133: baton.wire.v1.BackupPause
+	(*SetBackupPolicy)(nil),   // 134: baton.wire.v1.SetBackupPolicy
+	(*ArchiveProgress)(nil),   // 135: baton.wire.v1.ArchiveProgress
+	(*ArchiveManifest)(nil),   // 136: baton.wire.v1.ArchiveManifest
+	(*ArchiveSpan)(nil),       // 137: baton.wire.v1.ArchiveSpan
+	(*ArchiveClock)(nil),      // 138: baton.wire.v1.ArchiveClock
+	(*TimeDoubt)(nil),         // 139: baton.wire.v1.TimeDoubt
+	(*ArchiveInspection)(nil), // 140: baton.wire.v1.ArchiveInspection
+	(*NoteArchive)(nil),       // 141: baton.wire.v1.NoteArchive
+	(*ArchivedFile)(nil),      // 142: baton.wire.v1.ArchivedFile
+	(*SegmentRecord)(nil),     // 143: baton.wire.v1.SegmentRecord
+	(*SegmentBegin)(nil),      // 144: baton.wire.v1.SegmentBegin
+	(*SegmentEntry)(nil),      // 145: baton.wire.v1.SegmentEntry
+	(*SegmentEnd)(nil),        // 146: baton.wire.v1.SegmentEnd
+	(*SetTrust)(nil),          // 147: baton.wire.v1.SetTrust
+	(*LockOut)(nil),           // 148: baton.wire.v1.LockOut
+	(*RevokeAPIToken)(nil),    // 149: baton.wire.v1.RevokeAPIToken
+	(*LiftRevocation)(nil),    // 150: baton.wire.v1.LiftRevocation
+	(*ReplaceSecret)(nil),     // 151: baton.wire.v1.ReplaceSecret
+	(*NoteRun)(nil),           // 152: baton.wire.v1.NoteRun
+	(*Suspects)(nil),          // 153: baton.wire.v1.Suspects
+	(*RaiseLevel)(nil),        // 154: baton.wire.v1.RaiseLevel
+	(*ClusterRow)(nil),        // 155: baton.wire.v1.ClusterRow
+	(*WallClock)(nil),         // 156: baton.wire.v1.WallClock
+	(*TimeJump)(nil),          // 157: baton.wire.v1.TimeJump
+	(*OperatorAct)(nil),       // 158: baton.wire.v1.OperatorAct
+	(*JoinToken)(nil),         // 159: baton.wire.v1.JoinToken
+	(*JoinTokenUse)(nil),      // 160: baton.wire.v1.JoinTokenUse
+	(*KeyGeneration)(nil),     // 161: baton.wire.v1.KeyGeneration
+	(*WorkerRow)(nil),         // 162: baton.wire.v1.WorkerRow
+	(*Attachment)(nil),        // 163: baton.wire.v1.Attachment
+	(*CachedReply)(nil),       // 164: baton.wire.v1.CachedReply
+	(*ClientWindow)(nil),      // 165: baton.wire.v1.ClientWindow
+	(*Push)(nil),              // 166: baton.wire.v1.Push
+	(*OwnerChange)(nil),       // 167: baton.wire.v1.OwnerChange
+	(*SessionRow)(nil),        // 168: baton.wire.v1.SessionRow
+	(*Migration)(nil),         // 169: baton.wire.v1.Migration
+	(*Job)(nil),               // 170: baton.wire.v1.Job
+	(*PauseBucket)(nil),       // 171: baton.wire.v1.PauseBucket
+	(*Closed)(nil),            // 172: baton.wire.v1.Closed
+	(*Revocation)(nil),        // 173: baton.wire.v1.Revocation
+	(*Row)(nil),               // 174: baton.wire.v1.Row
+	(*SnapshotRecord)(nil),    // 175: baton.wire.v1.SnapshotRecord
+	(*SnapshotBegin)(nil),     // 176: baton.wire.v1.SnapshotBegin
+	(*SnapshotEnd)(nil),       // 177: baton.wire.v1.SnapshotEnd
+	(*SlotRange)(nil),         // 178: baton.wire.v1.SlotRange
+	(*Handoff)(nil),           // 179: baton.wire.v1.Handoff
+	(*CellMember)(nil),        // 180: baton.wire.v1.CellMember
+	(*CellList)(nil),          // 181: baton.wire.v1.CellList
+	(*CellRecord)(nil),        // 182: baton.wire.v1.CellRecord
+	(*Settings)(nil),          // 183: baton.wire.v1.Settings
+	(*RevocationRange)(nil),   // 184: baton.wire.v1.RevocationRange
+	(*CellRow)(nil),           // 185: baton.wire.v1.CellRow
+	(*CellRecovery)(nil),      // 186: baton.wire.v1.CellRecovery
+	(*CellLink)(nil),          // 187: baton.wire.v1.CellLink
+	(*MessageRef)(nil),        // 188: baton.wire.v1.MessageRef
+	(*Receipt)(nil),           // 189: baton.wire.v1.Receipt
+	(*Parcel)(nil),            // 190: baton.wire.v1.Parcel
+	(*ParcelPage)(nil),        // 191: baton.wire.v1.ParcelPage
+	(*ItemPiece)(nil),         // 192: baton.wire.v1.ItemPiece
+	(*CopyItems)(nil),         // 193: baton.wire.v1.CopyItems
+	(*ExportUnowned)(nil),     // 194: baton.wire.v1.ExportUnowned
+	(*CellVersion)(nil),       // 195: baton.wire.v1.CellVersion
+	(*NewCell)(nil),           // 196: baton.wire.v1.NewCell
+	(*AddCell)(nil),           // 197: baton.wire.v1.AddCell
+	(*SetCellState)(nil),      // 198: baton.wire.v1.SetCellState
+	(*PauseHandoffs)(nil),     // 199: baton.wire.v1.PauseHandoffs
+	(*RetireCell)(nil),        // 200: baton.wire.v1.RetireCell
+	(*RemoveCell)(nil),        // 201: baton.wire.v1.RemoveCell
+	(*CopyRoster)(nil),        // 202: baton.wire.v1.CopyRoster
+	(*ExpectSlots)(nil),       // 203: baton.wire.v1.ExpectSlots
+	(*OfferSlots)(nil),        // 204: baton.wire.v1.OfferSlots
+	(*ImportSessions)(nil),    // 205: baton.wire.v1.ImportSessions
+	(*CedeSlots)(nil),         // 206: baton.wire.v1.CedeSlots
+	(*OwnSlots)(nil),          // 207: baton.wire.v1.OwnSlots
+	(*ForgetSlots)(nil),       // 208: baton.wire.v1.ForgetSlots
+	(*DispatchMessages)(nil),  // 209: baton.wire.v1.DispatchMessages
+	(*DeliverMessages)(nil),   // 210: baton.wire.v1.DeliverMessages
+	(*SettleMessages)(nil),    // 211: baton.wire.v1.SettleMessages
+	(*FenceCell)(nil),         // 212: baton.wire.v1.FenceCell
+	(*CellReport)(nil),        // 213: baton.wire.v1.CellReport
+	(*ReconcileCell)(nil),     // 214: baton.wire.v1.ReconcileCell
+	(*PurgeSessions)(nil),     // 215: baton.wire.v1.PurgeSessions
+	(*BeginErasure)(nil),      // 216: baton.wire.v1.BeginErasure
+	(*SweepErasure)(nil),      // 217: baton.wire.v1.SweepErasure
+	(*Erasure)(nil),           // 218: baton.wire.v1.Erasure
+	(*Suspects_Run)(nil),      // 219: baton.wire.v1.Suspects.Run
+	(Code)(0),                 // 220: baton.wire.v1.Code
+	(*Login)(nil),             // 221: baton.wire.v1.Login
+	(*StreamEnd)(nil),         // 222: baton.wire.v1.StreamEnd
+	(Permission)(0),           // 223: baton.wire.v1.Permission
 }
 var file_wire_log_proto_depIdxs = []int32{
 	14,  // 0: baton.wire.v1.Entry.commands:type_name -> baton.wire.v1.Command
@@ -20131,350 +20377,354 @@ var file_wire_log_proto_depIdxs = []int32{
 	29,  // 7: baton.wire.v1.Command.detach:type_name -> baton.wire.v1.Detach
 	30,  // 8: baton.wire.v1.Command.claim:type_name -> baton.wire.v1.Claim
 	40,  // 9: baton.wire.v1.Command.write:type_name -> baton.wire.v1.Write
-	66,  // 10: baton.wire.v1.Command.cancel:type_name -> baton.wire.v1.Cancel
-	67,  // 11: baton.wire.v1.Command.ack:type_name -> baton.wire.v1.Ack
-	68,  // 12: baton.wire.v1.Command.close:type_name -> baton.wire.v1.CloseSession
-	77,  // 13: baton.wire.v1.Command.assign:type_name -> baton.wire.v1.Assign
-	79,  // 14: baton.wire.v1.Command.expire:type_name -> baton.wire.v1.Expire
-	80,  // 15: baton.wire.v1.Command.begin:type_name -> baton.wire.v1.BeginMigration
-	82,  // 16: baton.wire.v1.Command.pivot:type_name -> baton.wire.v1.CommitPivot
-	84,  // 17: baton.wire.v1.Command.abort:type_name -> baton.wire.v1.AbortMigration
-	85,  // 18: baton.wire.v1.Command.end:type_name -> baton.wire.v1.EndMigration
-	91,  // 19: baton.wire.v1.Command.read_marker:type_name -> baton.wire.v1.ReadMarker
-	92,  // 20: baton.wire.v1.Command.locate:type_name -> baton.wire.v1.Locate
-	93,  // 21: baton.wire.v1.Command.tick:type_name -> baton.wire.v1.Tick
-	97,  // 22: baton.wire.v1.Command.start_job:type_name -> baton.wire.v1.StartJob
-	98,  // 23: baton.wire.v1.Command.update_job:type_name -> baton.wire.v1.UpdateJob
-	99,  // 24: baton.wire.v1.Command.end_job:type_name -> baton.wire.v1.EndJob
-	100, // 25: baton.wire.v1.Command.rotate_keys:type_name -> baton.wire.v1.RotateKeys
+	69,  // 10: baton.wire.v1.Command.cancel:type_name -> baton.wire.v1.Cancel
+	70,  // 11: baton.wire.v1.Command.ack:type_name -> baton.wire.v1.Ack
+	71,  // 12: baton.wire.v1.Command.close:type_name -> baton.wire.v1.CloseSession
+	80,  // 13: baton.wire.v1.Command.assign:type_name -> baton.wire.v1.Assign
+	82,  // 14: baton.wire.v1.Command.expire:type_name -> baton.wire.v1.Expire
+	83,  // 15: baton.wire.v1.Command.begin:type_name -> baton.wire.v1.BeginMigration
+	85,  // 16: baton.wire.v1.Command.pivot:type_name -> baton.wire.v1.CommitPivot
+	87,  // 17: baton.wire.v1.Command.abort:type_name -> baton.wire.v1.AbortMigration
+	88,  // 18: baton.wire.v1.Command.end:type_name -> baton.wire.v1.EndMigration
+	94,  // 19: baton.wire.v1.Command.read_marker:type_name -> baton.wire.v1.ReadMarker
+	95,  // 20: baton.wire.v1.Command.locate:type_name -> baton.wire.v1.Locate
+	96,  // 21: baton.wire.v1.Command.tick:type_name -> baton.wire.v1.Tick
+	100, // 22: baton.wire.v1.Command.start_job:type_name -> baton.wire.v1.StartJob
+	101, // 23: baton.wire.v1.Command.update_job:type_name -> baton.wire.v1.UpdateJob
+	102, // 24: baton.wire.v1.Command.end_job:type_name -> baton.wire.v1.EndJob
+	103, // 25: baton.wire.v1.Command.rotate_keys:type_name -> baton.wire.v1.RotateKeys
 	21,  // 26: baton.wire.v1.Command.set_lease:type_name -> baton.wire.v1.SetLease
 	26,  // 27: baton.wire.v1.Command.remove_worker:type_name -> baton.wire.v1.RemoveWorker
-	101, // 28: baton.wire.v1.Command.make_join_token:type_name -> baton.wire.v1.MakeJoinToken
-	102, // 29: baton.wire.v1.Command.use_join_token:type_name -> baton.wire.v1.UseJoinToken
-	103, // 30: baton.wire.v1.Command.revoke_join_token:type_name -> baton.wire.v1.RevokeJoinToken
-	131, // 31: baton.wire.v1.Command.set_backup_policy:type_name -> baton.wire.v1.SetBackupPolicy
-	138, // 32: baton.wire.v1.Command.note_archive:type_name -> baton.wire.v1.NoteArchive
-	78,  // 33: baton.wire.v1.Command.inherit:type_name -> baton.wire.v1.Inherit
-	104, // 34: baton.wire.v1.Command.key_write:type_name -> baton.wire.v1.KeyWrite
-	113, // 35: baton.wire.v1.Command.set_limits:type_name -> baton.wire.v1.SetLimits
-	119, // 36: baton.wire.v1.Command.note_act:type_name -> baton.wire.v1.NoteAct
-	151, // 37: baton.wire.v1.Command.raise_level:type_name -> baton.wire.v1.RaiseLevel
-	149, // 38: baton.wire.v1.Command.note_run:type_name -> baton.wire.v1.NoteRun
-	120, // 39: baton.wire.v1.Command.revoke:type_name -> baton.wire.v1.Revoke
-	147, // 40: baton.wire.v1.Command.lift_revocation:type_name -> baton.wire.v1.LiftRevocation
-	148, // 41: baton.wire.v1.Command.replace_secret:type_name -> baton.wire.v1.ReplaceSecret
-	86,  // 42: baton.wire.v1.Command.move_idle:type_name -> baton.wire.v1.MoveIdle
-	94,  // 43: baton.wire.v1.Command.sync_time:type_name -> baton.wire.v1.SyncTime
-	122, // 44: baton.wire.v1.Command.create_api_token:type_name -> baton.wire.v1.CreateAPIToken
-	146, // 45: baton.wire.v1.Command.revoke_api_token:type_name -> baton.wire.v1.RevokeAPIToken
-	194, // 46: baton.wire.v1.Command.add_cell:type_name -> baton.wire.v1.AddCell
-	195, // 47: baton.wire.v1.Command.set_cell_state:type_name -> baton.wire.v1.SetCellState
-	196, // 48: baton.wire.v1.Command.pause_handoffs:type_name -> baton.wire.v1.PauseHandoffs
-	197, // 49: baton.wire.v1.Command.retire_cell:type_name -> baton.wire.v1.RetireCell
-	198, // 50: baton.wire.v1.Command.remove_cell:type_name -> baton.wire.v1.RemoveCell
-	199, // 51: baton.wire.v1.Command.copy_roster:type_name -> baton.wire.v1.CopyRoster
-	200, // 52: baton.wire.v1.Command.expect_slots:type_name -> baton.wire.v1.ExpectSlots
-	201, // 53: baton.wire.v1.Command.offer_slots:type_name -> baton.wire.v1.OfferSlots
-	202, // 54: baton.wire.v1.Command.import_sessions:type_name -> baton.wire.v1.ImportSessions
-	203, // 55: baton.wire.v1.Command.cede_slots:type_name -> baton.wire.v1.CedeSlots
-	204, // 56: baton.wire.v1.Command.own_slots:type_name -> baton.wire.v1.OwnSlots
-	205, // 57: baton.wire.v1.Command.forget_slots:type_name -> baton.wire.v1.ForgetSlots
-	206, // 58: baton.wire.v1.Command.dispatch_messages:type_name -> baton.wire.v1.DispatchMessages
-	207, // 59: baton.wire.v1.Command.deliver_messages:type_name -> baton.wire.v1.DeliverMessages
-	208, // 60: baton.wire.v1.Command.settle_messages:type_name -> baton.wire.v1.SettleMessages
-	209, // 61: baton.wire.v1.Command.fence_cell:type_name -> baton.wire.v1.FenceCell
-	211, // 62: baton.wire.v1.Command.reconcile_cell:type_name -> baton.wire.v1.ReconcileCell
-	212, // 63: baton.wire.v1.Command.purge_sessions:type_name -> baton.wire.v1.PurgeSessions
-	87,  // 64: baton.wire.v1.Command.sleep:type_name -> baton.wire.v1.Sleep
-	191, // 65: baton.wire.v1.Command.export_unowned:type_name -> baton.wire.v1.ExportUnowned
-	190, // 66: baton.wire.v1.Command.copy_items:type_name -> baton.wire.v1.CopyItems
-	88,  // 67: baton.wire.v1.Command.report_disk:type_name -> baton.wire.v1.ReportDisk
-	90,  // 68: baton.wire.v1.Command.report_apps:type_name -> baton.wire.v1.ReportApps
-	70,  // 69: baton.wire.v1.Command.close_unowned:type_name -> baton.wire.v1.CloseUnowned
-	89,  // 70: baton.wire.v1.Command.report_lag:type_name -> baton.wire.v1.ReportLag
-	71,  // 71: baton.wire.v1.Command.begin_restore:type_name -> baton.wire.v1.BeginRestore
-	72,  // 72: baton.wire.v1.Command.stage_restore:type_name -> baton.wire.v1.StageRestore
-	74,  // 73: baton.wire.v1.Command.end_restore:type_name -> baton.wire.v1.EndRestore
-	144, // 74: baton.wire.v1.Command.set_trust:type_name -> baton.wire.v1.SetTrust
-	213, // 75: baton.wire.v1.Command.begin_erasure:type_name -> baton.wire.v1.BeginErasure
-	214, // 76: baton.wire.v1.Command.sweep_erasure:type_name -> baton.wire.v1.SweepErasure
-	69,  // 77: baton.wire.v1.Command.renew_session:type_name -> baton.wire.v1.RenewSession
-	75,  // 78: baton.wire.v1.Command.record_refusal:type_name -> baton.wire.v1.RecordRefusal
-	217, // 79: baton.wire.v1.Result.code:type_name -> baton.wire.v1.Code
+	104, // 28: baton.wire.v1.Command.make_join_token:type_name -> baton.wire.v1.MakeJoinToken
+	105, // 29: baton.wire.v1.Command.use_join_token:type_name -> baton.wire.v1.UseJoinToken
+	106, // 30: baton.wire.v1.Command.revoke_join_token:type_name -> baton.wire.v1.RevokeJoinToken
+	134, // 31: baton.wire.v1.Command.set_backup_policy:type_name -> baton.wire.v1.SetBackupPolicy
+	141, // 32: baton.wire.v1.Command.note_archive:type_name -> baton.wire.v1.NoteArchive
+	81,  // 33: baton.wire.v1.Command.inherit:type_name -> baton.wire.v1.Inherit
+	107, // 34: baton.wire.v1.Command.key_write:type_name -> baton.wire.v1.KeyWrite
+	116, // 35: baton.wire.v1.Command.set_limits:type_name -> baton.wire.v1.SetLimits
+	122, // 36: baton.wire.v1.Command.note_act:type_name -> baton.wire.v1.NoteAct
+	154, // 37: baton.wire.v1.Command.raise_level:type_name -> baton.wire.v1.RaiseLevel
+	152, // 38: baton.wire.v1.Command.note_run:type_name -> baton.wire.v1.NoteRun
+	123, // 39: baton.wire.v1.Command.revoke:type_name -> baton.wire.v1.Revoke
+	150, // 40: baton.wire.v1.Command.lift_revocation:type_name -> baton.wire.v1.LiftRevocation
+	151, // 41: baton.wire.v1.Command.replace_secret:type_name -> baton.wire.v1.ReplaceSecret
+	89,  // 42: baton.wire.v1.Command.move_idle:type_name -> baton.wire.v1.MoveIdle
+	97,  // 43: baton.wire.v1.Command.sync_time:type_name -> baton.wire.v1.SyncTime
+	125, // 44: baton.wire.v1.Command.create_api_token:type_name -> baton.wire.v1.CreateAPIToken
+	149, // 45: baton.wire.v1.Command.revoke_api_token:type_name -> baton.wire.v1.RevokeAPIToken
+	197, // 46: baton.wire.v1.Command.add_cell:type_name -> baton.wire.v1.AddCell
+	198, // 47: baton.wire.v1.Command.set_cell_state:type_name -> baton.wire.v1.SetCellState
+	199, // 48: baton.wire.v1.Command.pause_handoffs:type_name -> baton.wire.v1.PauseHandoffs
+	200, // 49: baton.wire.v1.Command.retire_cell:type_name -> baton.wire.v1.RetireCell
+	201, // 50: baton.wire.v1.Command.remove_cell:type_name -> baton.wire.v1.RemoveCell
+	202, // 51: baton.wire.v1.Command.copy_roster:type_name -> baton.wire.v1.CopyRoster
+	203, // 52: baton.wire.v1.Command.expect_slots:type_name -> baton.wire.v1.ExpectSlots
+	204, // 53: baton.wire.v1.Command.offer_slots:type_name -> baton.wire.v1.OfferSlots
+	205, // 54: baton.wire.v1.Command.import_sessions:type_name -> baton.wire.v1.ImportSessions
+	206, // 55: baton.wire.v1.Command.cede_slots:type_name -> baton.wire.v1.CedeSlots
+	207, // 56: baton.wire.v1.Command.own_slots:type_name -> baton.wire.v1.OwnSlots
+	208, // 57: baton.wire.v1.Command.forget_slots:type_name -> baton.wire.v1.ForgetSlots
+	209, // 58: baton.wire.v1.Command.dispatch_messages:type_name -> baton.wire.v1.DispatchMessages
+	210, // 59: baton.wire.v1.Command.deliver_messages:type_name -> baton.wire.v1.DeliverMessages
+	211, // 60: baton.wire.v1.Command.settle_messages:type_name -> baton.wire.v1.SettleMessages
+	212, // 61: baton.wire.v1.Command.fence_cell:type_name -> baton.wire.v1.FenceCell
+	214, // 62: baton.wire.v1.Command.reconcile_cell:type_name -> baton.wire.v1.ReconcileCell
+	215, // 63: baton.wire.v1.Command.purge_sessions:type_name -> baton.wire.v1.PurgeSessions
+	90,  // 64: baton.wire.v1.Command.sleep:type_name -> baton.wire.v1.Sleep
+	194, // 65: baton.wire.v1.Command.export_unowned:type_name -> baton.wire.v1.ExportUnowned
+	193, // 66: baton.wire.v1.Command.copy_items:type_name -> baton.wire.v1.CopyItems
+	91,  // 67: baton.wire.v1.Command.report_disk:type_name -> baton.wire.v1.ReportDisk
+	93,  // 68: baton.wire.v1.Command.report_apps:type_name -> baton.wire.v1.ReportApps
+	73,  // 69: baton.wire.v1.Command.close_unowned:type_name -> baton.wire.v1.CloseUnowned
+	92,  // 70: baton.wire.v1.Command.report_lag:type_name -> baton.wire.v1.ReportLag
+	74,  // 71: baton.wire.v1.Command.begin_restore:type_name -> baton.wire.v1.BeginRestore
+	75,  // 72: baton.wire.v1.Command.stage_restore:type_name -> baton.wire.v1.StageRestore
+	77,  // 73: baton.wire.v1.Command.end_restore:type_name -> baton.wire.v1.EndRestore
+	147, // 74: baton.wire.v1.Command.set_trust:type_name -> baton.wire.v1.SetTrust
+	216, // 75: baton.wire.v1.Command.begin_erasure:type_name -> baton.wire.v1.BeginErasure
+	217, // 76: baton.wire.v1.Command.sweep_erasure:type_name -> baton.wire.v1.SweepErasure
+	72,  // 77: baton.wire.v1.Command.renew_session:type_name -> baton.wire.v1.RenewSession
+	78,  // 78: baton.wire.v1.Command.record_refusal:type_name -> baton.wire.v1.RecordRefusal
+	220, // 79: baton.wire.v1.Result.code:type_name -> baton.wire.v1.Code
 	38,  // 80: baton.wire.v1.Result.reply:type_name -> baton.wire.v1.Reply
-	165, // 81: baton.wire.v1.Result.row:type_name -> baton.wire.v1.SessionRow
-	166, // 82: baton.wire.v1.Result.migration:type_name -> baton.wire.v1.Migration
+	168, // 81: baton.wire.v1.Result.row:type_name -> baton.wire.v1.SessionRow
+	169, // 82: baton.wire.v1.Result.migration:type_name -> baton.wire.v1.Migration
 	15,  // 83: baton.wire.v1.Result.batch:type_name -> baton.wire.v1.Result
 	16,  // 84: baton.wire.v1.Result.location:type_name -> baton.wire.v1.Location
-	167, // 85: baton.wire.v1.Result.job:type_name -> baton.wire.v1.Job
-	107, // 86: baton.wire.v1.Result.keys:type_name -> baton.wire.v1.KeyAnswer
-	186, // 87: baton.wire.v1.Result.receipts:type_name -> baton.wire.v1.Receipt
+	170, // 85: baton.wire.v1.Result.job:type_name -> baton.wire.v1.Job
+	110, // 86: baton.wire.v1.Result.keys:type_name -> baton.wire.v1.KeyAnswer
+	189, // 87: baton.wire.v1.Result.receipts:type_name -> baton.wire.v1.Receipt
 	18,  // 88: baton.wire.v1.Location.owner:type_name -> baton.wire.v1.Owner
 	19,  // 89: baton.wire.v1.Location.endpoint:type_name -> baton.wire.v1.Endpoint
-	217, // 90: baton.wire.v1.Location.gone:type_name -> baton.wire.v1.Code
+	220, // 90: baton.wire.v1.Location.gone:type_name -> baton.wire.v1.Code
 	17,  // 91: baton.wire.v1.Location.expulsions:type_name -> baton.wire.v1.Expulsions
-	193, // 92: baton.wire.v1.InitCluster.cell:type_name -> baton.wire.v1.NewCell
+	196, // 92: baton.wire.v1.InitCluster.cell:type_name -> baton.wire.v1.NewCell
 	19,  // 93: baton.wire.v1.RegisterWorker.endpoint:type_name -> baton.wire.v1.Endpoint
 	23,  // 94: baton.wire.v1.RegisterWorker.place:type_name -> baton.wire.v1.Place
 	0,   // 95: baton.wire.v1.SetWorkerState.state:type_name -> baton.wire.v1.WorkerState
 	18,  // 96: baton.wire.v1.OpenSession.owner:type_name -> baton.wire.v1.Owner
-	76,  // 97: baton.wire.v1.OpenSession.keys:type_name -> baton.wire.v1.OpenKeys
+	79,  // 97: baton.wire.v1.OpenSession.keys:type_name -> baton.wire.v1.OpenKeys
 	18,  // 98: baton.wire.v1.Attach.owner:type_name -> baton.wire.v1.Owner
-	218, // 99: baton.wire.v1.Attach.login:type_name -> baton.wire.v1.Login
+	221, // 99: baton.wire.v1.Attach.login:type_name -> baton.wire.v1.Login
 	18,  // 100: baton.wire.v1.Detach.owner:type_name -> baton.wire.v1.Owner
 	18,  // 101: baton.wire.v1.Claim.owner:type_name -> baton.wire.v1.Owner
 	34,  // 102: baton.wire.v1.CollectionChange.items:type_name -> baton.wire.v1.ItemChange
 	35,  // 103: baton.wire.v1.ItemChange.replaced:type_name -> baton.wire.v1.Replaced
-	55,  // 104: baton.wire.v1.Read.attempt:type_name -> baton.wire.v1.AttemptRef
+	58,  // 104: baton.wire.v1.Read.attempt:type_name -> baton.wire.v1.AttemptRef
 	31,  // 105: baton.wire.v1.Page.items:type_name -> baton.wire.v1.Change
 	32,  // 106: baton.wire.v1.Page.collections:type_name -> baton.wire.v1.Collection
-	217, // 107: baton.wire.v1.Reply.code:type_name -> baton.wire.v1.Code
+	220, // 107: baton.wire.v1.Reply.code:type_name -> baton.wire.v1.Code
 	18,  // 108: baton.wire.v1.Write.owner:type_name -> baton.wire.v1.Owner
-	42,  // 109: baton.wire.v1.Write.client:type_name -> baton.wire.v1.ClientOrigin
-	43,  // 110: baton.wire.v1.Write.node:type_name -> baton.wire.v1.NodeOrigin
-	44,  // 111: baton.wire.v1.Write.timer:type_name -> baton.wire.v1.TimerOrigin
-	45,  // 112: baton.wire.v1.Write.delivery:type_name -> baton.wire.v1.Delivery
-	46,  // 113: baton.wire.v1.Write.hook:type_name -> baton.wire.v1.HookOrigin
-	38,  // 114: baton.wire.v1.Write.reply:type_name -> baton.wire.v1.Reply
-	31,  // 115: baton.wire.v1.Write.changes:type_name -> baton.wire.v1.Change
-	53,  // 116: baton.wire.v1.Write.timers:type_name -> baton.wire.v1.TimerChange
-	47,  // 117: baton.wire.v1.Write.sends:type_name -> baton.wire.v1.Message
-	50,  // 118: baton.wire.v1.Write.members:type_name -> baton.wire.v1.MemberChange
-	33,  // 119: baton.wire.v1.Write.collections:type_name -> baton.wire.v1.CollectionChange
-	41,  // 120: baton.wire.v1.Write.listing:type_name -> baton.wire.v1.Listing
-	18,  // 121: baton.wire.v1.NodeOrigin.caller:type_name -> baton.wire.v1.Owner
-	39,  // 122: baton.wire.v1.NodeOrigin.record:type_name -> baton.wire.v1.KeyedCall
-	55,  // 123: baton.wire.v1.NodeOrigin.report:type_name -> baton.wire.v1.AttemptRef
-	51,  // 124: baton.wire.v1.TimerOrigin.id:type_name -> baton.wire.v1.TimerID
-	217, // 125: baton.wire.v1.Delivery.failure:type_name -> baton.wire.v1.Code
-	217, // 126: baton.wire.v1.Message.failure:type_name -> baton.wire.v1.Code
-	48,  // 127: baton.wire.v1.Message.open:type_name -> baton.wire.v1.MessageOpen
-	49,  // 128: baton.wire.v1.MemberChange.member:type_name -> baton.wire.v1.Member
-	1,   // 129: baton.wire.v1.TimerID.kind:type_name -> baton.wire.v1.TimerKind
-	51,  // 130: baton.wire.v1.Timer.id:type_name -> baton.wire.v1.TimerID
-	56,  // 131: baton.wire.v1.Timer.state:type_name -> baton.wire.v1.TimerState
-	54,  // 132: baton.wire.v1.Timer.attempt:type_name -> baton.wire.v1.Attempt
-	51,  // 133: baton.wire.v1.TimerChange.id:type_name -> baton.wire.v1.TimerID
-	56,  // 134: baton.wire.v1.TimerChange.state:type_name -> baton.wire.v1.TimerState
-	54,  // 135: baton.wire.v1.TimerChange.attempt:type_name -> baton.wire.v1.Attempt
-	18,  // 136: baton.wire.v1.Attempt.runner:type_name -> baton.wire.v1.Owner
-	51,  // 137: baton.wire.v1.AttemptRef.task:type_name -> baton.wire.v1.TimerID
-	38,  // 138: baton.wire.v1.TimerState.failure:type_name -> baton.wire.v1.Reply
-	59,  // 139: baton.wire.v1.TimerState.kept:type_name -> baton.wire.v1.FailedWork
-	57,  // 140: baton.wire.v1.TimerState.stream:type_name -> baton.wire.v1.StreamRecord
-	38,  // 141: baton.wire.v1.TimerState.result:type_name -> baton.wire.v1.Reply
-	58,  // 142: baton.wire.v1.TimerState.losses:type_name -> baton.wire.v1.TaskLosses
-	219, // 143: baton.wire.v1.StreamRecord.end:type_name -> baton.wire.v1.StreamEnd
-	38,  // 144: baton.wire.v1.FailedWork.error:type_name -> baton.wire.v1.Reply
-	51,  // 145: baton.wire.v1.ResolveFailure.timer:type_name -> baton.wire.v1.TimerID
-	12,  // 146: baton.wire.v1.ResolveFailure.step:type_name -> baton.wire.v1.ResolveFailure.Step
-	55,  // 147: baton.wire.v1.TaskReport.attempt:type_name -> baton.wire.v1.AttemptRef
-	38,  // 148: baton.wire.v1.TaskReport.result:type_name -> baton.wire.v1.Reply
-	58,  // 149: baton.wire.v1.TaskReport.losses:type_name -> baton.wire.v1.TaskLosses
-	63,  // 150: baton.wire.v1.TaskReport.stream_sends:type_name -> baton.wire.v1.StreamSend
-	62,  // 151: baton.wire.v1.TaskReport.steps:type_name -> baton.wire.v1.StepReport
-	31,  // 152: baton.wire.v1.StepReport.outcomes:type_name -> baton.wire.v1.Change
-	59,  // 153: baton.wire.v1.StepReport.hold:type_name -> baton.wire.v1.FailedWork
-	55,  // 154: baton.wire.v1.TaskCall.attempt:type_name -> baton.wire.v1.AttemptRef
-	61,  // 155: baton.wire.v1.TaskCall.step:type_name -> baton.wire.v1.TaskReport
-	18,  // 156: baton.wire.v1.Cancel.owner:type_name -> baton.wire.v1.Owner
-	18,  // 157: baton.wire.v1.Ack.owner:type_name -> baton.wire.v1.Owner
-	18,  // 158: baton.wire.v1.CloseSession.owner:type_name -> baton.wire.v1.Owner
-	39,  // 159: baton.wire.v1.CloseSession.key:type_name -> baton.wire.v1.KeyedCall
-	39,  // 160: baton.wire.v1.CloseUnowned.key:type_name -> baton.wire.v1.KeyedCall
-	73,  // 161: baton.wire.v1.StageRestore.page:type_name -> baton.wire.v1.RestorePage
-	31,  // 162: baton.wire.v1.RestorePage.keys:type_name -> baton.wire.v1.Change
-	53,  // 163: baton.wire.v1.RestorePage.timers:type_name -> baton.wire.v1.TimerChange
-	33,  // 164: baton.wire.v1.RestorePage.collection:type_name -> baton.wire.v1.CollectionChange
-	41,  // 165: baton.wire.v1.RestorePage.listing:type_name -> baton.wire.v1.Listing
-	170, // 166: baton.wire.v1.EndRestore.revocations:type_name -> baton.wire.v1.Revocation
-	39,  // 167: baton.wire.v1.RecordRefusal.key:type_name -> baton.wire.v1.KeyedCall
-	217, // 168: baton.wire.v1.RecordRefusal.code:type_name -> baton.wire.v1.Code
-	39,  // 169: baton.wire.v1.OpenKeys.own:type_name -> baton.wire.v1.KeyedCall
-	39,  // 170: baton.wire.v1.OpenKeys.call:type_name -> baton.wire.v1.KeyedCall
-	18,  // 171: baton.wire.v1.Assign.owner:type_name -> baton.wire.v1.Owner
-	96,  // 172: baton.wire.v1.Inherit.sessions:type_name -> baton.wire.v1.PlannedMove
-	18,  // 173: baton.wire.v1.Inherit.new_owners:type_name -> baton.wire.v1.Owner
-	18,  // 174: baton.wire.v1.BeginMigration.source:type_name -> baton.wire.v1.Owner
-	18,  // 175: baton.wire.v1.BeginMigration.target:type_name -> baton.wire.v1.Owner
-	2,   // 176: baton.wire.v1.BeginMigration.reason:type_name -> baton.wire.v1.Reason
-	81,  // 177: baton.wire.v1.BeginMigration.metadata:type_name -> baton.wire.v1.Label
-	83,  // 178: baton.wire.v1.CommitPivot.batch:type_name -> baton.wire.v1.BatchedPivot
-	18,  // 179: baton.wire.v1.MoveIdle.source:type_name -> baton.wire.v1.Owner
-	96,  // 180: baton.wire.v1.MoveIdle.moves:type_name -> baton.wire.v1.PlannedMove
-	18,  // 181: baton.wire.v1.MoveIdle.targets:type_name -> baton.wire.v1.Owner
-	18,  // 182: baton.wire.v1.Sleep.owner:type_name -> baton.wire.v1.Owner
-	18,  // 183: baton.wire.v1.ReportDisk.owner:type_name -> baton.wire.v1.Owner
-	18,  // 184: baton.wire.v1.ReportLag.owner:type_name -> baton.wire.v1.Owner
-	18,  // 185: baton.wire.v1.ReportApps.owner:type_name -> baton.wire.v1.Owner
-	18,  // 186: baton.wire.v1.ReadMarker.owner:type_name -> baton.wire.v1.Owner
-	3,   // 187: baton.wire.v1.SyncTime.decision:type_name -> baton.wire.v1.JumpDecision
-	4,   // 188: baton.wire.v1.StartJob.kind:type_name -> baton.wire.v1.JobKind
-	96,  // 189: baton.wire.v1.StartJob.plan:type_name -> baton.wire.v1.PlannedMove
-	18,  // 190: baton.wire.v1.StartJob.targets:type_name -> baton.wire.v1.Owner
-	95,  // 191: baton.wire.v1.StartJob.pace:type_name -> baton.wire.v1.Pace
-	6,   // 192: baton.wire.v1.StartJob.placement:type_name -> baton.wire.v1.Placement
-	5,   // 193: baton.wire.v1.UpdateJob.state:type_name -> baton.wire.v1.JobState
-	95,  // 194: baton.wire.v1.UpdateJob.pace:type_name -> baton.wire.v1.Pace
-	5,   // 195: baton.wire.v1.EndJob.state:type_name -> baton.wire.v1.JobState
-	217, // 196: baton.wire.v1.EndJob.code:type_name -> baton.wire.v1.Code
-	123, // 197: baton.wire.v1.MakeJoinToken.maker:type_name -> baton.wire.v1.Maker
-	105, // 198: baton.wire.v1.KeyWrite.ops:type_name -> baton.wire.v1.KeyOp
-	8,   // 199: baton.wire.v1.KeyOp.kind:type_name -> baton.wire.v1.KeyOpKind
-	217, // 200: baton.wire.v1.KeyReply.code:type_name -> baton.wire.v1.Code
-	106, // 201: baton.wire.v1.KeyReply.items:type_name -> baton.wire.v1.KeyReply
-	106, // 202: baton.wire.v1.KeyAnswer.replies:type_name -> baton.wire.v1.KeyReply
-	110, // 203: baton.wire.v1.KeyHistory.removals:type_name -> baton.wire.v1.KeyRemoval
-	112, // 204: baton.wire.v1.KeyWriter.answers:type_name -> baton.wire.v1.KeyAnswered
-	107, // 205: baton.wire.v1.KeyAnswered.answer:type_name -> baton.wire.v1.KeyAnswer
-	117, // 206: baton.wire.v1.SetLimits.identity_quota:type_name -> baton.wire.v1.Quota
-	117, // 207: baton.wire.v1.SetLimits.address_quota:type_name -> baton.wire.v1.Quota
-	118, // 208: baton.wire.v1.SetLimits.key_quota:type_name -> baton.wire.v1.KeyQuota
-	116, // 209: baton.wire.v1.SetLimits.tuning:type_name -> baton.wire.v1.Tuning
-	114, // 210: baton.wire.v1.SetLimits.access:type_name -> baton.wire.v1.AccessRules
-	123, // 211: baton.wire.v1.SetLimits.maker:type_name -> baton.wire.v1.Maker
-	115, // 212: baton.wire.v1.AccessRules.rules:type_name -> baton.wire.v1.AccessRule
-	9,   // 213: baton.wire.v1.APIToken.role:type_name -> baton.wire.v1.TokenRole
-	220, // 214: baton.wire.v1.APIToken.permission:type_name -> baton.wire.v1.Permission
-	117, // 215: baton.wire.v1.APIToken.quota:type_name -> baton.wire.v1.Quota
-	121, // 216: baton.wire.v1.CreateAPIToken.token:type_name -> baton.wire.v1.APIToken
-	123, // 217: baton.wire.v1.CreateAPIToken.maker:type_name -> baton.wire.v1.Maker
-	125, // 218: baton.wire.v1.Trust.credentials:type_name -> baton.wire.v1.Credential
-	126, // 219: baton.wire.v1.Trust.succession:type_name -> baton.wire.v1.Succession
-	127, // 220: baton.wire.v1.Succession.sealed:type_name -> baton.wire.v1.SealedKeys
-	129, // 221: baton.wire.v1.BackupPolicy.makers:type_name -> baton.wire.v1.BackupMakers
-	130, // 222: baton.wire.v1.BackupPolicy.pause:type_name -> baton.wire.v1.BackupPause
-	128, // 223: baton.wire.v1.SetBackupPolicy.policy:type_name -> baton.wire.v1.BackupPolicy
-	123, // 224: baton.wire.v1.SetBackupPolicy.maker:type_name -> baton.wire.v1.Maker
-	133, // 225: baton.wire.v1.ArchiveProgress.manifest:type_name -> baton.wire.v1.ArchiveManifest
-	139, // 226: baton.wire.v1.ArchiveManifest.bases:type_name -> baton.wire.v1.ArchivedFile
-	139, // 227: baton.wire.v1.ArchiveManifest.runs:type_name -> baton.wire.v1.ArchivedFile
-	134, // 228: baton.wire.v1.ArchiveManifest.losses:type_name -> baton.wire.v1.ArchiveSpan
-	135, // 229: baton.wire.v1.ArchiveManifest.clock:type_name -> baton.wire.v1.ArchiveClock
-	136, // 230: baton.wire.v1.ArchiveClock.doubts:type_name -> baton.wire.v1.TimeDoubt
-	136, // 231: baton.wire.v1.ArchiveClock.open:type_name -> baton.wire.v1.TimeDoubt
-	134, // 232: baton.wire.v1.ArchiveInspection.losses:type_name -> baton.wire.v1.ArchiveSpan
-	139, // 233: baton.wire.v1.NoteArchive.segment:type_name -> baton.wire.v1.ArchivedFile
-	139, // 234: baton.wire.v1.NoteArchive.base:type_name -> baton.wire.v1.ArchivedFile
-	133, // 235: baton.wire.v1.NoteArchive.manifest:type_name -> baton.wire.v1.ArchiveManifest
-	137, // 236: baton.wire.v1.NoteArchive.inspection:type_name -> baton.wire.v1.ArchiveInspection
-	141, // 237: baton.wire.v1.SegmentRecord.begin:type_name -> baton.wire.v1.SegmentBegin
-	142, // 238: baton.wire.v1.SegmentRecord.entry:type_name -> baton.wire.v1.SegmentEntry
-	143, // 239: baton.wire.v1.SegmentRecord.end:type_name -> baton.wire.v1.SegmentEnd
-	124, // 240: baton.wire.v1.SetTrust.trust:type_name -> baton.wire.v1.Trust
-	145, // 241: baton.wire.v1.SetTrust.lock_out:type_name -> baton.wire.v1.LockOut
-	100, // 242: baton.wire.v1.LockOut.keys:type_name -> baton.wire.v1.RotateKeys
-	114, // 243: baton.wire.v1.LockOut.access:type_name -> baton.wire.v1.AccessRules
-	18,  // 244: baton.wire.v1.NoteRun.owner:type_name -> baton.wire.v1.Owner
-	216, // 245: baton.wire.v1.Suspects.runs:type_name -> baton.wire.v1.Suspects.Run
-	18,  // 246: baton.wire.v1.ClusterRow.low_disks:type_name -> baton.wire.v1.Owner
-	158, // 247: baton.wire.v1.ClusterRow.keys:type_name -> baton.wire.v1.KeyGeneration
-	155, // 248: baton.wire.v1.ClusterRow.acts:type_name -> baton.wire.v1.OperatorAct
-	117, // 249: baton.wire.v1.ClusterRow.identity_quota:type_name -> baton.wire.v1.Quota
-	117, // 250: baton.wire.v1.ClusterRow.address_quota:type_name -> baton.wire.v1.Quota
-	153, // 251: baton.wire.v1.ClusterRow.wall_clock:type_name -> baton.wire.v1.WallClock
-	116, // 252: baton.wire.v1.ClusterRow.tuning:type_name -> baton.wire.v1.Tuning
-	114, // 253: baton.wire.v1.ClusterRow.access:type_name -> baton.wire.v1.AccessRules
-	154, // 254: baton.wire.v1.WallClock.jumps:type_name -> baton.wire.v1.TimeJump
-	157, // 255: baton.wire.v1.JoinToken.uses:type_name -> baton.wire.v1.JoinTokenUse
-	19,  // 256: baton.wire.v1.WorkerRow.endpoint:type_name -> baton.wire.v1.Endpoint
-	0,   // 257: baton.wire.v1.WorkerRow.state:type_name -> baton.wire.v1.WorkerState
-	23,  // 258: baton.wire.v1.WorkerRow.place:type_name -> baton.wire.v1.Place
-	38,  // 259: baton.wire.v1.CachedReply.reply:type_name -> baton.wire.v1.Reply
-	161, // 260: baton.wire.v1.ClientWindow.replies:type_name -> baton.wire.v1.CachedReply
-	18,  // 261: baton.wire.v1.OwnerChange.owner:type_name -> baton.wire.v1.Owner
-	18,  // 262: baton.wire.v1.SessionRow.owner:type_name -> baton.wire.v1.Owner
-	160, // 263: baton.wire.v1.SessionRow.attachments:type_name -> baton.wire.v1.Attachment
-	31,  // 264: baton.wire.v1.SessionRow.state:type_name -> baton.wire.v1.Change
-	162, // 265: baton.wire.v1.SessionRow.clients:type_name -> baton.wire.v1.ClientWindow
-	163, // 266: baton.wire.v1.SessionRow.outbox:type_name -> baton.wire.v1.Push
-	164, // 267: baton.wire.v1.SessionRow.history:type_name -> baton.wire.v1.OwnerChange
-	52,  // 268: baton.wire.v1.SessionRow.timers:type_name -> baton.wire.v1.Timer
-	49,  // 269: baton.wire.v1.SessionRow.members:type_name -> baton.wire.v1.Member
-	17,  // 270: baton.wire.v1.SessionRow.expulsions:type_name -> baton.wire.v1.Expulsions
-	41,  // 271: baton.wire.v1.SessionRow.listing:type_name -> baton.wire.v1.Listing
-	32,  // 272: baton.wire.v1.SessionRow.collections:type_name -> baton.wire.v1.Collection
-	18,  // 273: baton.wire.v1.Migration.source:type_name -> baton.wire.v1.Owner
-	18,  // 274: baton.wire.v1.Migration.target:type_name -> baton.wire.v1.Owner
-	10,  // 275: baton.wire.v1.Migration.phase:type_name -> baton.wire.v1.Phase
-	2,   // 276: baton.wire.v1.Migration.reason:type_name -> baton.wire.v1.Reason
-	81,  // 277: baton.wire.v1.Migration.metadata:type_name -> baton.wire.v1.Label
-	4,   // 278: baton.wire.v1.Job.kind:type_name -> baton.wire.v1.JobKind
-	5,   // 279: baton.wire.v1.Job.state:type_name -> baton.wire.v1.JobState
-	95,  // 280: baton.wire.v1.Job.pace:type_name -> baton.wire.v1.Pace
-	6,   // 281: baton.wire.v1.Job.placement:type_name -> baton.wire.v1.Placement
-	217, // 282: baton.wire.v1.Job.code:type_name -> baton.wire.v1.Code
-	168, // 283: baton.wire.v1.Job.pauses:type_name -> baton.wire.v1.PauseBucket
-	96,  // 284: baton.wire.v1.Job.plan:type_name -> baton.wire.v1.PlannedMove
-	18,  // 285: baton.wire.v1.Job.targets:type_name -> baton.wire.v1.Owner
-	217, // 286: baton.wire.v1.Closed.why:type_name -> baton.wire.v1.Code
-	173, // 287: baton.wire.v1.SnapshotRecord.begin:type_name -> baton.wire.v1.SnapshotBegin
-	171, // 288: baton.wire.v1.SnapshotRecord.row:type_name -> baton.wire.v1.Row
-	118, // 289: baton.wire.v1.SnapshotRecord.key_quota:type_name -> baton.wire.v1.KeyQuota
-	111, // 290: baton.wire.v1.SnapshotRecord.key_writer:type_name -> baton.wire.v1.KeyWriter
-	109, // 291: baton.wire.v1.SnapshotRecord.key_history:type_name -> baton.wire.v1.KeyHistory
-	108, // 292: baton.wire.v1.SnapshotRecord.key:type_name -> baton.wire.v1.KeyRow
-	174, // 293: baton.wire.v1.SnapshotRecord.end:type_name -> baton.wire.v1.SnapshotEnd
-	11,  // 294: baton.wire.v1.CellMember.state:type_name -> baton.wire.v1.CellState
-	177, // 295: baton.wire.v1.CellList.members:type_name -> baton.wire.v1.CellMember
-	175, // 296: baton.wire.v1.CellRecord.slots:type_name -> baton.wire.v1.SlotRange
-	176, // 297: baton.wire.v1.CellRecord.outgoing:type_name -> baton.wire.v1.Handoff
-	176, // 298: baton.wire.v1.CellRecord.incoming:type_name -> baton.wire.v1.Handoff
-	178, // 299: baton.wire.v1.CellRecord.cells:type_name -> baton.wire.v1.CellList
-	175, // 300: baton.wire.v1.CellRecord.given:type_name -> baton.wire.v1.SlotRange
-	184, // 301: baton.wire.v1.CellRecord.received:type_name -> baton.wire.v1.CellLink
-	159, // 302: baton.wire.v1.CellRecord.workers:type_name -> baton.wire.v1.WorkerRow
-	180, // 303: baton.wire.v1.CellRecord.settings:type_name -> baton.wire.v1.Settings
-	158, // 304: baton.wire.v1.Settings.keys:type_name -> baton.wire.v1.KeyGeneration
-	121, // 305: baton.wire.v1.Settings.api_tokens:type_name -> baton.wire.v1.APIToken
-	124, // 306: baton.wire.v1.Settings.trust:type_name -> baton.wire.v1.Trust
-	117, // 307: baton.wire.v1.Settings.identity_quota:type_name -> baton.wire.v1.Quota
-	117, // 308: baton.wire.v1.Settings.address_quota:type_name -> baton.wire.v1.Quota
-	118, // 309: baton.wire.v1.Settings.key_quotas:type_name -> baton.wire.v1.KeyQuota
-	116, // 310: baton.wire.v1.Settings.tuning:type_name -> baton.wire.v1.Tuning
-	114, // 311: baton.wire.v1.Settings.access:type_name -> baton.wire.v1.AccessRules
-	128, // 312: baton.wire.v1.Settings.backup_policy:type_name -> baton.wire.v1.BackupPolicy
-	170, // 313: baton.wire.v1.RevocationRange.revocations:type_name -> baton.wire.v1.Revocation
-	179, // 314: baton.wire.v1.CellRow.record:type_name -> baton.wire.v1.CellRecord
-	204, // 315: baton.wire.v1.CellRow.ceded:type_name -> baton.wire.v1.OwnSlots
-	183, // 316: baton.wire.v1.CellRow.recovery:type_name -> baton.wire.v1.CellRecovery
-	185, // 317: baton.wire.v1.CellLink.batch:type_name -> baton.wire.v1.MessageRef
-	186, // 318: baton.wire.v1.CellLink.receipts:type_name -> baton.wire.v1.Receipt
-	217, // 319: baton.wire.v1.Receipt.code:type_name -> baton.wire.v1.Code
-	47,  // 320: baton.wire.v1.Parcel.inbox:type_name -> baton.wire.v1.Message
-	47,  // 321: baton.wire.v1.Parcel.outgoing:type_name -> baton.wire.v1.Message
-	170, // 322: baton.wire.v1.Parcel.revocations:type_name -> baton.wire.v1.Revocation
-	18,  // 323: baton.wire.v1.Parcel.target:type_name -> baton.wire.v1.Owner
-	171, // 324: baton.wire.v1.ParcelPage.rows:type_name -> baton.wire.v1.Row
-	171, // 325: baton.wire.v1.ItemPiece.rows:type_name -> baton.wire.v1.Row
-	176, // 326: baton.wire.v1.CopyItems.handoff:type_name -> baton.wire.v1.Handoff
-	176, // 327: baton.wire.v1.ExportUnowned.handoff:type_name -> baton.wire.v1.Handoff
-	11,  // 328: baton.wire.v1.SetCellState.state:type_name -> baton.wire.v1.CellState
-	179, // 329: baton.wire.v1.CopyRoster.records:type_name -> baton.wire.v1.CellRecord
-	181, // 330: baton.wire.v1.CopyRoster.revocations:type_name -> baton.wire.v1.RevocationRange
-	176, // 331: baton.wire.v1.ExpectSlots.handoff:type_name -> baton.wire.v1.Handoff
-	176, // 332: baton.wire.v1.OfferSlots.handoff:type_name -> baton.wire.v1.Handoff
-	176, // 333: baton.wire.v1.ImportSessions.handoff:type_name -> baton.wire.v1.Handoff
-	192, // 334: baton.wire.v1.ImportSessions.roster:type_name -> baton.wire.v1.CellVersion
-	187, // 335: baton.wire.v1.ImportSessions.parcels:type_name -> baton.wire.v1.Parcel
-	188, // 336: baton.wire.v1.ImportSessions.pages:type_name -> baton.wire.v1.ParcelPage
-	171, // 337: baton.wire.v1.ImportSessions.rows:type_name -> baton.wire.v1.Row
-	170, // 338: baton.wire.v1.ImportSessions.revocations:type_name -> baton.wire.v1.Revocation
-	189, // 339: baton.wire.v1.ImportSessions.pieces:type_name -> baton.wire.v1.ItemPiece
-	176, // 340: baton.wire.v1.CedeSlots.handoff:type_name -> baton.wire.v1.Handoff
-	176, // 341: baton.wire.v1.OwnSlots.handoff:type_name -> baton.wire.v1.Handoff
-	176, // 342: baton.wire.v1.ForgetSlots.handoff:type_name -> baton.wire.v1.Handoff
-	47,  // 343: baton.wire.v1.DeliverMessages.messages:type_name -> baton.wire.v1.Message
-	186, // 344: baton.wire.v1.SettleMessages.receipts:type_name -> baton.wire.v1.Receipt
-	179, // 345: baton.wire.v1.CellReport.record:type_name -> baton.wire.v1.CellRecord
-	184, // 346: baton.wire.v1.CellReport.link:type_name -> baton.wire.v1.CellLink
-	210, // 347: baton.wire.v1.ReconcileCell.reports:type_name -> baton.wire.v1.CellReport
-	179, // 348: baton.wire.v1.ReconcileCell.former:type_name -> baton.wire.v1.CellRecord
-	349, // [349:349] is the sub-list for method output_type
-	349, // [349:349] is the sub-list for method input_type
-	349, // [349:349] is the sub-list for extension type_name
-	349, // [349:349] is the sub-list for extension extendee
-	0,   // [0:349] is the sub-list for field type_name
+	45,  // 109: baton.wire.v1.Write.client:type_name -> baton.wire.v1.ClientOrigin
+	46,  // 110: baton.wire.v1.Write.node:type_name -> baton.wire.v1.NodeOrigin
+	47,  // 111: baton.wire.v1.Write.timer:type_name -> baton.wire.v1.TimerOrigin
+	48,  // 112: baton.wire.v1.Write.delivery:type_name -> baton.wire.v1.Delivery
+	49,  // 113: baton.wire.v1.Write.hook:type_name -> baton.wire.v1.HookOrigin
+	41,  // 114: baton.wire.v1.Write.unowned:type_name -> baton.wire.v1.UnownedOrigin
+	38,  // 115: baton.wire.v1.Write.reply:type_name -> baton.wire.v1.Reply
+	31,  // 116: baton.wire.v1.Write.changes:type_name -> baton.wire.v1.Change
+	56,  // 117: baton.wire.v1.Write.timers:type_name -> baton.wire.v1.TimerChange
+	50,  // 118: baton.wire.v1.Write.sends:type_name -> baton.wire.v1.Message
+	53,  // 119: baton.wire.v1.Write.members:type_name -> baton.wire.v1.MemberChange
+	33,  // 120: baton.wire.v1.Write.collections:type_name -> baton.wire.v1.CollectionChange
+	44,  // 121: baton.wire.v1.Write.listing:type_name -> baton.wire.v1.Listing
+	43,  // 122: baton.wire.v1.Write.attributes:type_name -> baton.wire.v1.SessionAttributes
+	39,  // 123: baton.wire.v1.UnownedOrigin.record:type_name -> baton.wire.v1.KeyedCall
+	42,  // 124: baton.wire.v1.UnownedOrigin.open:type_name -> baton.wire.v1.UnownedOpen
+	18,  // 125: baton.wire.v1.NodeOrigin.caller:type_name -> baton.wire.v1.Owner
+	39,  // 126: baton.wire.v1.NodeOrigin.record:type_name -> baton.wire.v1.KeyedCall
+	58,  // 127: baton.wire.v1.NodeOrigin.report:type_name -> baton.wire.v1.AttemptRef
+	54,  // 128: baton.wire.v1.TimerOrigin.id:type_name -> baton.wire.v1.TimerID
+	220, // 129: baton.wire.v1.Delivery.failure:type_name -> baton.wire.v1.Code
+	220, // 130: baton.wire.v1.Message.failure:type_name -> baton.wire.v1.Code
+	51,  // 131: baton.wire.v1.Message.open:type_name -> baton.wire.v1.MessageOpen
+	52,  // 132: baton.wire.v1.MemberChange.member:type_name -> baton.wire.v1.Member
+	1,   // 133: baton.wire.v1.TimerID.kind:type_name -> baton.wire.v1.TimerKind
+	54,  // 134: baton.wire.v1.Timer.id:type_name -> baton.wire.v1.TimerID
+	59,  // 135: baton.wire.v1.Timer.state:type_name -> baton.wire.v1.TimerState
+	57,  // 136: baton.wire.v1.Timer.attempt:type_name -> baton.wire.v1.Attempt
+	54,  // 137: baton.wire.v1.TimerChange.id:type_name -> baton.wire.v1.TimerID
+	59,  // 138: baton.wire.v1.TimerChange.state:type_name -> baton.wire.v1.TimerState
+	57,  // 139: baton.wire.v1.TimerChange.attempt:type_name -> baton.wire.v1.Attempt
+	18,  // 140: baton.wire.v1.Attempt.runner:type_name -> baton.wire.v1.Owner
+	54,  // 141: baton.wire.v1.AttemptRef.task:type_name -> baton.wire.v1.TimerID
+	38,  // 142: baton.wire.v1.TimerState.failure:type_name -> baton.wire.v1.Reply
+	62,  // 143: baton.wire.v1.TimerState.kept:type_name -> baton.wire.v1.FailedWork
+	60,  // 144: baton.wire.v1.TimerState.stream:type_name -> baton.wire.v1.StreamRecord
+	38,  // 145: baton.wire.v1.TimerState.result:type_name -> baton.wire.v1.Reply
+	61,  // 146: baton.wire.v1.TimerState.losses:type_name -> baton.wire.v1.TaskLosses
+	222, // 147: baton.wire.v1.StreamRecord.end:type_name -> baton.wire.v1.StreamEnd
+	38,  // 148: baton.wire.v1.FailedWork.error:type_name -> baton.wire.v1.Reply
+	54,  // 149: baton.wire.v1.ResolveFailure.timer:type_name -> baton.wire.v1.TimerID
+	12,  // 150: baton.wire.v1.ResolveFailure.step:type_name -> baton.wire.v1.ResolveFailure.Step
+	58,  // 151: baton.wire.v1.TaskReport.attempt:type_name -> baton.wire.v1.AttemptRef
+	38,  // 152: baton.wire.v1.TaskReport.result:type_name -> baton.wire.v1.Reply
+	61,  // 153: baton.wire.v1.TaskReport.losses:type_name -> baton.wire.v1.TaskLosses
+	66,  // 154: baton.wire.v1.TaskReport.stream_sends:type_name -> baton.wire.v1.StreamSend
+	65,  // 155: baton.wire.v1.TaskReport.steps:type_name -> baton.wire.v1.StepReport
+	31,  // 156: baton.wire.v1.StepReport.outcomes:type_name -> baton.wire.v1.Change
+	62,  // 157: baton.wire.v1.StepReport.hold:type_name -> baton.wire.v1.FailedWork
+	58,  // 158: baton.wire.v1.TaskCall.attempt:type_name -> baton.wire.v1.AttemptRef
+	64,  // 159: baton.wire.v1.TaskCall.step:type_name -> baton.wire.v1.TaskReport
+	18,  // 160: baton.wire.v1.Cancel.owner:type_name -> baton.wire.v1.Owner
+	18,  // 161: baton.wire.v1.Ack.owner:type_name -> baton.wire.v1.Owner
+	18,  // 162: baton.wire.v1.CloseSession.owner:type_name -> baton.wire.v1.Owner
+	39,  // 163: baton.wire.v1.CloseSession.key:type_name -> baton.wire.v1.KeyedCall
+	39,  // 164: baton.wire.v1.CloseUnowned.key:type_name -> baton.wire.v1.KeyedCall
+	76,  // 165: baton.wire.v1.StageRestore.page:type_name -> baton.wire.v1.RestorePage
+	31,  // 166: baton.wire.v1.RestorePage.keys:type_name -> baton.wire.v1.Change
+	56,  // 167: baton.wire.v1.RestorePage.timers:type_name -> baton.wire.v1.TimerChange
+	33,  // 168: baton.wire.v1.RestorePage.collection:type_name -> baton.wire.v1.CollectionChange
+	44,  // 169: baton.wire.v1.RestorePage.listing:type_name -> baton.wire.v1.Listing
+	173, // 170: baton.wire.v1.EndRestore.revocations:type_name -> baton.wire.v1.Revocation
+	39,  // 171: baton.wire.v1.RecordRefusal.key:type_name -> baton.wire.v1.KeyedCall
+	220, // 172: baton.wire.v1.RecordRefusal.code:type_name -> baton.wire.v1.Code
+	39,  // 173: baton.wire.v1.OpenKeys.own:type_name -> baton.wire.v1.KeyedCall
+	39,  // 174: baton.wire.v1.OpenKeys.call:type_name -> baton.wire.v1.KeyedCall
+	18,  // 175: baton.wire.v1.Assign.owner:type_name -> baton.wire.v1.Owner
+	99,  // 176: baton.wire.v1.Inherit.sessions:type_name -> baton.wire.v1.PlannedMove
+	18,  // 177: baton.wire.v1.Inherit.new_owners:type_name -> baton.wire.v1.Owner
+	18,  // 178: baton.wire.v1.BeginMigration.source:type_name -> baton.wire.v1.Owner
+	18,  // 179: baton.wire.v1.BeginMigration.target:type_name -> baton.wire.v1.Owner
+	2,   // 180: baton.wire.v1.BeginMigration.reason:type_name -> baton.wire.v1.Reason
+	84,  // 181: baton.wire.v1.BeginMigration.metadata:type_name -> baton.wire.v1.Label
+	86,  // 182: baton.wire.v1.CommitPivot.batch:type_name -> baton.wire.v1.BatchedPivot
+	18,  // 183: baton.wire.v1.MoveIdle.source:type_name -> baton.wire.v1.Owner
+	99,  // 184: baton.wire.v1.MoveIdle.moves:type_name -> baton.wire.v1.PlannedMove
+	18,  // 185: baton.wire.v1.MoveIdle.targets:type_name -> baton.wire.v1.Owner
+	18,  // 186: baton.wire.v1.Sleep.owner:type_name -> baton.wire.v1.Owner
+	18,  // 187: baton.wire.v1.ReportDisk.owner:type_name -> baton.wire.v1.Owner
+	18,  // 188: baton.wire.v1.ReportLag.owner:type_name -> baton.wire.v1.Owner
+	18,  // 189: baton.wire.v1.ReportApps.owner:type_name -> baton.wire.v1.Owner
+	18,  // 190: baton.wire.v1.ReadMarker.owner:type_name -> baton.wire.v1.Owner
+	3,   // 191: baton.wire.v1.SyncTime.decision:type_name -> baton.wire.v1.JumpDecision
+	4,   // 192: baton.wire.v1.StartJob.kind:type_name -> baton.wire.v1.JobKind
+	99,  // 193: baton.wire.v1.StartJob.plan:type_name -> baton.wire.v1.PlannedMove
+	18,  // 194: baton.wire.v1.StartJob.targets:type_name -> baton.wire.v1.Owner
+	98,  // 195: baton.wire.v1.StartJob.pace:type_name -> baton.wire.v1.Pace
+	6,   // 196: baton.wire.v1.StartJob.placement:type_name -> baton.wire.v1.Placement
+	5,   // 197: baton.wire.v1.UpdateJob.state:type_name -> baton.wire.v1.JobState
+	98,  // 198: baton.wire.v1.UpdateJob.pace:type_name -> baton.wire.v1.Pace
+	5,   // 199: baton.wire.v1.EndJob.state:type_name -> baton.wire.v1.JobState
+	220, // 200: baton.wire.v1.EndJob.code:type_name -> baton.wire.v1.Code
+	126, // 201: baton.wire.v1.MakeJoinToken.maker:type_name -> baton.wire.v1.Maker
+	108, // 202: baton.wire.v1.KeyWrite.ops:type_name -> baton.wire.v1.KeyOp
+	8,   // 203: baton.wire.v1.KeyOp.kind:type_name -> baton.wire.v1.KeyOpKind
+	220, // 204: baton.wire.v1.KeyReply.code:type_name -> baton.wire.v1.Code
+	109, // 205: baton.wire.v1.KeyReply.items:type_name -> baton.wire.v1.KeyReply
+	109, // 206: baton.wire.v1.KeyAnswer.replies:type_name -> baton.wire.v1.KeyReply
+	113, // 207: baton.wire.v1.KeyHistory.removals:type_name -> baton.wire.v1.KeyRemoval
+	115, // 208: baton.wire.v1.KeyWriter.answers:type_name -> baton.wire.v1.KeyAnswered
+	110, // 209: baton.wire.v1.KeyAnswered.answer:type_name -> baton.wire.v1.KeyAnswer
+	120, // 210: baton.wire.v1.SetLimits.identity_quota:type_name -> baton.wire.v1.Quota
+	120, // 211: baton.wire.v1.SetLimits.address_quota:type_name -> baton.wire.v1.Quota
+	121, // 212: baton.wire.v1.SetLimits.key_quota:type_name -> baton.wire.v1.KeyQuota
+	119, // 213: baton.wire.v1.SetLimits.tuning:type_name -> baton.wire.v1.Tuning
+	117, // 214: baton.wire.v1.SetLimits.access:type_name -> baton.wire.v1.AccessRules
+	126, // 215: baton.wire.v1.SetLimits.maker:type_name -> baton.wire.v1.Maker
+	118, // 216: baton.wire.v1.AccessRules.rules:type_name -> baton.wire.v1.AccessRule
+	9,   // 217: baton.wire.v1.APIToken.role:type_name -> baton.wire.v1.TokenRole
+	223, // 218: baton.wire.v1.APIToken.permission:type_name -> baton.wire.v1.Permission
+	120, // 219: baton.wire.v1.APIToken.quota:type_name -> baton.wire.v1.Quota
+	124, // 220: baton.wire.v1.CreateAPIToken.token:type_name -> baton.wire.v1.APIToken
+	126, // 221: baton.wire.v1.CreateAPIToken.maker:type_name -> baton.wire.v1.Maker
+	128, // 222: baton.wire.v1.Trust.credentials:type_name -> baton.wire.v1.Credential
+	129, // 223: baton.wire.v1.Trust.succession:type_name -> baton.wire.v1.Succession
+	130, // 224: baton.wire.v1.Succession.sealed:type_name -> baton.wire.v1.SealedKeys
+	132, // 225: baton.wire.v1.BackupPolicy.makers:type_name -> baton.wire.v1.BackupMakers
+	133, // 226: baton.wire.v1.BackupPolicy.pause:type_name -> baton.wire.v1.BackupPause
+	131, // 227: baton.wire.v1.SetBackupPolicy.policy:type_name -> baton.wire.v1.BackupPolicy
+	126, // 228: baton.wire.v1.SetBackupPolicy.maker:type_name -> baton.wire.v1.Maker
+	136, // 229: baton.wire.v1.ArchiveProgress.manifest:type_name -> baton.wire.v1.ArchiveManifest
+	142, // 230: baton.wire.v1.ArchiveManifest.bases:type_name -> baton.wire.v1.ArchivedFile
+	142, // 231: baton.wire.v1.ArchiveManifest.runs:type_name -> baton.wire.v1.ArchivedFile
+	137, // 232: baton.wire.v1.ArchiveManifest.losses:type_name -> baton.wire.v1.ArchiveSpan
+	138, // 233: baton.wire.v1.ArchiveManifest.clock:type_name -> baton.wire.v1.ArchiveClock
+	139, // 234: baton.wire.v1.ArchiveClock.doubts:type_name -> baton.wire.v1.TimeDoubt
+	139, // 235: baton.wire.v1.ArchiveClock.open:type_name -> baton.wire.v1.TimeDoubt
+	137, // 236: baton.wire.v1.ArchiveInspection.losses:type_name -> baton.wire.v1.ArchiveSpan
+	142, // 237: baton.wire.v1.NoteArchive.segment:type_name -> baton.wire.v1.ArchivedFile
+	142, // 238: baton.wire.v1.NoteArchive.base:type_name -> baton.wire.v1.ArchivedFile
+	136, // 239: baton.wire.v1.NoteArchive.manifest:type_name -> baton.wire.v1.ArchiveManifest
+	140, // 240: baton.wire.v1.NoteArchive.inspection:type_name -> baton.wire.v1.ArchiveInspection
+	144, // 241: baton.wire.v1.SegmentRecord.begin:type_name -> baton.wire.v1.SegmentBegin
+	145, // 242: baton.wire.v1.SegmentRecord.entry:type_name -> baton.wire.v1.SegmentEntry
+	146, // 243: baton.wire.v1.SegmentRecord.end:type_name -> baton.wire.v1.SegmentEnd
+	127, // 244: baton.wire.v1.SetTrust.trust:type_name -> baton.wire.v1.Trust
+	148, // 245: baton.wire.v1.SetTrust.lock_out:type_name -> baton.wire.v1.LockOut
+	103, // 246: baton.wire.v1.LockOut.keys:type_name -> baton.wire.v1.RotateKeys
+	117, // 247: baton.wire.v1.LockOut.access:type_name -> baton.wire.v1.AccessRules
+	18,  // 248: baton.wire.v1.NoteRun.owner:type_name -> baton.wire.v1.Owner
+	219, // 249: baton.wire.v1.Suspects.runs:type_name -> baton.wire.v1.Suspects.Run
+	18,  // 250: baton.wire.v1.ClusterRow.low_disks:type_name -> baton.wire.v1.Owner
+	161, // 251: baton.wire.v1.ClusterRow.keys:type_name -> baton.wire.v1.KeyGeneration
+	158, // 252: baton.wire.v1.ClusterRow.acts:type_name -> baton.wire.v1.OperatorAct
+	120, // 253: baton.wire.v1.ClusterRow.identity_quota:type_name -> baton.wire.v1.Quota
+	120, // 254: baton.wire.v1.ClusterRow.address_quota:type_name -> baton.wire.v1.Quota
+	156, // 255: baton.wire.v1.ClusterRow.wall_clock:type_name -> baton.wire.v1.WallClock
+	119, // 256: baton.wire.v1.ClusterRow.tuning:type_name -> baton.wire.v1.Tuning
+	117, // 257: baton.wire.v1.ClusterRow.access:type_name -> baton.wire.v1.AccessRules
+	157, // 258: baton.wire.v1.WallClock.jumps:type_name -> baton.wire.v1.TimeJump
+	160, // 259: baton.wire.v1.JoinToken.uses:type_name -> baton.wire.v1.JoinTokenUse
+	19,  // 260: baton.wire.v1.WorkerRow.endpoint:type_name -> baton.wire.v1.Endpoint
+	0,   // 261: baton.wire.v1.WorkerRow.state:type_name -> baton.wire.v1.WorkerState
+	23,  // 262: baton.wire.v1.WorkerRow.place:type_name -> baton.wire.v1.Place
+	38,  // 263: baton.wire.v1.CachedReply.reply:type_name -> baton.wire.v1.Reply
+	164, // 264: baton.wire.v1.ClientWindow.replies:type_name -> baton.wire.v1.CachedReply
+	18,  // 265: baton.wire.v1.OwnerChange.owner:type_name -> baton.wire.v1.Owner
+	18,  // 266: baton.wire.v1.SessionRow.owner:type_name -> baton.wire.v1.Owner
+	163, // 267: baton.wire.v1.SessionRow.attachments:type_name -> baton.wire.v1.Attachment
+	31,  // 268: baton.wire.v1.SessionRow.state:type_name -> baton.wire.v1.Change
+	165, // 269: baton.wire.v1.SessionRow.clients:type_name -> baton.wire.v1.ClientWindow
+	166, // 270: baton.wire.v1.SessionRow.outbox:type_name -> baton.wire.v1.Push
+	167, // 271: baton.wire.v1.SessionRow.history:type_name -> baton.wire.v1.OwnerChange
+	55,  // 272: baton.wire.v1.SessionRow.timers:type_name -> baton.wire.v1.Timer
+	52,  // 273: baton.wire.v1.SessionRow.members:type_name -> baton.wire.v1.Member
+	17,  // 274: baton.wire.v1.SessionRow.expulsions:type_name -> baton.wire.v1.Expulsions
+	44,  // 275: baton.wire.v1.SessionRow.listing:type_name -> baton.wire.v1.Listing
+	32,  // 276: baton.wire.v1.SessionRow.collections:type_name -> baton.wire.v1.Collection
+	18,  // 277: baton.wire.v1.Migration.source:type_name -> baton.wire.v1.Owner
+	18,  // 278: baton.wire.v1.Migration.target:type_name -> baton.wire.v1.Owner
+	10,  // 279: baton.wire.v1.Migration.phase:type_name -> baton.wire.v1.Phase
+	2,   // 280: baton.wire.v1.Migration.reason:type_name -> baton.wire.v1.Reason
+	84,  // 281: baton.wire.v1.Migration.metadata:type_name -> baton.wire.v1.Label
+	4,   // 282: baton.wire.v1.Job.kind:type_name -> baton.wire.v1.JobKind
+	5,   // 283: baton.wire.v1.Job.state:type_name -> baton.wire.v1.JobState
+	98,  // 284: baton.wire.v1.Job.pace:type_name -> baton.wire.v1.Pace
+	6,   // 285: baton.wire.v1.Job.placement:type_name -> baton.wire.v1.Placement
+	220, // 286: baton.wire.v1.Job.code:type_name -> baton.wire.v1.Code
+	171, // 287: baton.wire.v1.Job.pauses:type_name -> baton.wire.v1.PauseBucket
+	99,  // 288: baton.wire.v1.Job.plan:type_name -> baton.wire.v1.PlannedMove
+	18,  // 289: baton.wire.v1.Job.targets:type_name -> baton.wire.v1.Owner
+	220, // 290: baton.wire.v1.Closed.why:type_name -> baton.wire.v1.Code
+	176, // 291: baton.wire.v1.SnapshotRecord.begin:type_name -> baton.wire.v1.SnapshotBegin
+	174, // 292: baton.wire.v1.SnapshotRecord.row:type_name -> baton.wire.v1.Row
+	121, // 293: baton.wire.v1.SnapshotRecord.key_quota:type_name -> baton.wire.v1.KeyQuota
+	114, // 294: baton.wire.v1.SnapshotRecord.key_writer:type_name -> baton.wire.v1.KeyWriter
+	112, // 295: baton.wire.v1.SnapshotRecord.key_history:type_name -> baton.wire.v1.KeyHistory
+	111, // 296: baton.wire.v1.SnapshotRecord.key:type_name -> baton.wire.v1.KeyRow
+	177, // 297: baton.wire.v1.SnapshotRecord.end:type_name -> baton.wire.v1.SnapshotEnd
+	11,  // 298: baton.wire.v1.CellMember.state:type_name -> baton.wire.v1.CellState
+	180, // 299: baton.wire.v1.CellList.members:type_name -> baton.wire.v1.CellMember
+	178, // 300: baton.wire.v1.CellRecord.slots:type_name -> baton.wire.v1.SlotRange
+	179, // 301: baton.wire.v1.CellRecord.outgoing:type_name -> baton.wire.v1.Handoff
+	179, // 302: baton.wire.v1.CellRecord.incoming:type_name -> baton.wire.v1.Handoff
+	181, // 303: baton.wire.v1.CellRecord.cells:type_name -> baton.wire.v1.CellList
+	178, // 304: baton.wire.v1.CellRecord.given:type_name -> baton.wire.v1.SlotRange
+	187, // 305: baton.wire.v1.CellRecord.received:type_name -> baton.wire.v1.CellLink
+	162, // 306: baton.wire.v1.CellRecord.workers:type_name -> baton.wire.v1.WorkerRow
+	183, // 307: baton.wire.v1.CellRecord.settings:type_name -> baton.wire.v1.Settings
+	161, // 308: baton.wire.v1.Settings.keys:type_name -> baton.wire.v1.KeyGeneration
+	124, // 309: baton.wire.v1.Settings.api_tokens:type_name -> baton.wire.v1.APIToken
+	127, // 310: baton.wire.v1.Settings.trust:type_name -> baton.wire.v1.Trust
+	120, // 311: baton.wire.v1.Settings.identity_quota:type_name -> baton.wire.v1.Quota
+	120, // 312: baton.wire.v1.Settings.address_quota:type_name -> baton.wire.v1.Quota
+	121, // 313: baton.wire.v1.Settings.key_quotas:type_name -> baton.wire.v1.KeyQuota
+	119, // 314: baton.wire.v1.Settings.tuning:type_name -> baton.wire.v1.Tuning
+	117, // 315: baton.wire.v1.Settings.access:type_name -> baton.wire.v1.AccessRules
+	131, // 316: baton.wire.v1.Settings.backup_policy:type_name -> baton.wire.v1.BackupPolicy
+	173, // 317: baton.wire.v1.RevocationRange.revocations:type_name -> baton.wire.v1.Revocation
+	182, // 318: baton.wire.v1.CellRow.record:type_name -> baton.wire.v1.CellRecord
+	207, // 319: baton.wire.v1.CellRow.ceded:type_name -> baton.wire.v1.OwnSlots
+	186, // 320: baton.wire.v1.CellRow.recovery:type_name -> baton.wire.v1.CellRecovery
+	188, // 321: baton.wire.v1.CellLink.batch:type_name -> baton.wire.v1.MessageRef
+	189, // 322: baton.wire.v1.CellLink.receipts:type_name -> baton.wire.v1.Receipt
+	220, // 323: baton.wire.v1.Receipt.code:type_name -> baton.wire.v1.Code
+	50,  // 324: baton.wire.v1.Parcel.inbox:type_name -> baton.wire.v1.Message
+	50,  // 325: baton.wire.v1.Parcel.outgoing:type_name -> baton.wire.v1.Message
+	173, // 326: baton.wire.v1.Parcel.revocations:type_name -> baton.wire.v1.Revocation
+	18,  // 327: baton.wire.v1.Parcel.target:type_name -> baton.wire.v1.Owner
+	174, // 328: baton.wire.v1.ParcelPage.rows:type_name -> baton.wire.v1.Row
+	174, // 329: baton.wire.v1.ItemPiece.rows:type_name -> baton.wire.v1.Row
+	179, // 330: baton.wire.v1.CopyItems.handoff:type_name -> baton.wire.v1.Handoff
+	179, // 331: baton.wire.v1.ExportUnowned.handoff:type_name -> baton.wire.v1.Handoff
+	11,  // 332: baton.wire.v1.SetCellState.state:type_name -> baton.wire.v1.CellState
+	182, // 333: baton.wire.v1.CopyRoster.records:type_name -> baton.wire.v1.CellRecord
+	184, // 334: baton.wire.v1.CopyRoster.revocations:type_name -> baton.wire.v1.RevocationRange
+	179, // 335: baton.wire.v1.ExpectSlots.handoff:type_name -> baton.wire.v1.Handoff
+	179, // 336: baton.wire.v1.OfferSlots.handoff:type_name -> baton.wire.v1.Handoff
+	179, // 337: baton.wire.v1.ImportSessions.handoff:type_name -> baton.wire.v1.Handoff
+	195, // 338: baton.wire.v1.ImportSessions.roster:type_name -> baton.wire.v1.CellVersion
+	190, // 339: baton.wire.v1.ImportSessions.parcels:type_name -> baton.wire.v1.Parcel
+	191, // 340: baton.wire.v1.ImportSessions.pages:type_name -> baton.wire.v1.ParcelPage
+	174, // 341: baton.wire.v1.ImportSessions.rows:type_name -> baton.wire.v1.Row
+	173, // 342: baton.wire.v1.ImportSessions.revocations:type_name -> baton.wire.v1.Revocation
+	192, // 343: baton.wire.v1.ImportSessions.pieces:type_name -> baton.wire.v1.ItemPiece
+	179, // 344: baton.wire.v1.CedeSlots.handoff:type_name -> baton.wire.v1.Handoff
+	179, // 345: baton.wire.v1.OwnSlots.handoff:type_name -> baton.wire.v1.Handoff
+	179, // 346: baton.wire.v1.ForgetSlots.handoff:type_name -> baton.wire.v1.Handoff
+	50,  // 347: baton.wire.v1.DeliverMessages.messages:type_name -> baton.wire.v1.Message
+	189, // 348: baton.wire.v1.SettleMessages.receipts:type_name -> baton.wire.v1.Receipt
+	182, // 349: baton.wire.v1.CellReport.record:type_name -> baton.wire.v1.CellRecord
+	187, // 350: baton.wire.v1.CellReport.link:type_name -> baton.wire.v1.CellLink
+	213, // 351: baton.wire.v1.ReconcileCell.reports:type_name -> baton.wire.v1.CellReport
+	182, // 352: baton.wire.v1.ReconcileCell.former:type_name -> baton.wire.v1.CellRecord
+	353, // [353:353] is the sub-list for method output_type
+	353, // [353:353] is the sub-list for method input_type
+	353, // [353:353] is the sub-list for extension type_name
+	353, // [353:353] is the sub-list for extension extendee
+	0,   // [0:353] is the sub-list for field type_name
 }
 
 func init() { file_wire_log_proto_init() }
@@ -20570,9 +20820,10 @@ func file_wire_log_proto_init() {
 		(*Write_Timer)(nil),
 		(*Write_Delivery)(nil),
 		(*Write_Hook)(nil),
+		(*Write_Unowned)(nil),
 	}
-	file_wire_log_proto_msgTypes[103].OneofWrappers = []any{}
-	file_wire_log_proto_msgTypes[125].OneofWrappers = []any{
+	file_wire_log_proto_msgTypes[106].OneofWrappers = []any{}
+	file_wire_log_proto_msgTypes[128].OneofWrappers = []any{
 		(*NoteArchive_Segment)(nil),
 		(*NoteArchive_Base)(nil),
 		(*NoteArchive_GapUntil)(nil),
@@ -20582,12 +20833,12 @@ func file_wire_log_proto_init() {
 		(*NoteArchive_BaseWanted)(nil),
 		(*NoteArchive_FollowClocks)(nil),
 	}
-	file_wire_log_proto_msgTypes[127].OneofWrappers = []any{
+	file_wire_log_proto_msgTypes[130].OneofWrappers = []any{
 		(*SegmentRecord_Begin)(nil),
 		(*SegmentRecord_Entry)(nil),
 		(*SegmentRecord_End)(nil),
 	}
-	file_wire_log_proto_msgTypes[159].OneofWrappers = []any{
+	file_wire_log_proto_msgTypes[162].OneofWrappers = []any{
 		(*SnapshotRecord_Begin)(nil),
 		(*SnapshotRecord_Row)(nil),
 		(*SnapshotRecord_KeyQuota)(nil),
@@ -20602,7 +20853,7 @@ func file_wire_log_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_wire_log_proto_rawDesc), len(file_wire_log_proto_rawDesc)),
 			NumEnums:      13,
-			NumMessages:   204,
+			NumMessages:   207,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -86,7 +86,7 @@ func (c Cells) ScanSessions(h *wire.Handoff, after string) (found []Summary, las
 		if !h.Contains(wire.SlotOf(s.ID)) {
 			break
 		}
-		if found = append(found, c.r.summary(s)); len(found) == scanMax {
+		if found = append(found, c.r.Summarize(s)); len(found) == scanMax {
 			return found, s.ID
 		}
 	}

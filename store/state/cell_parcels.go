@@ -86,7 +86,7 @@ var (
 		},
 		Charge:  func(e *exportedSession) int { return e.header.Bytes() },
 		Spaces:  func(e *exportedSession) []*table.Space { return e.header.Spaces() },
-		Indexes: []*table.Index[exportedSession]{exportedByIdentity},
+		Indexes: []*table.Index[exportedSession]{exportedByIdentity, exportedByUser},
 		Sums:    []*table.Sum[exportedSession]{exportedCount},
 	})
 	exportedCount = &table.Sum[exportedSession]{

@@ -40,6 +40,9 @@ type Summary struct {
 	Identity string
 	// Sponsor is the identity of the user whose message has opened the session for another, or for nobody.
 	Sponsor string
+	// Token, User and DeadlineUS are those of Session.
+	Token, User string
+	DeadlineUS  uint64
 	// Shared is true if several clients may attach at once.
 	Shared bool
 	// StateVersion is the version of the application's state format in which the session is stored. Only a worker with
@@ -53,7 +56,8 @@ type Summary struct {
 	IsNew bool
 }
 
-func (r *Reader) summary(s *Session) Summary {
+// Summarize returns the summary of a session, given its header.
+func (r *Reader) Summarize(s *Session) Summary {
 	sponsor := ""
 	if s.Sponsor.Kind == wire.CallerUser {
 		sponsor = s.Sponsor.Name
@@ -63,7 +67,7 @@ func (r *Reader) summary(s *Session) Summary {
 		ExpiresUS: r.ExpiryOf(s), TTLUS: s.TTLUS, DueUS: s.DueUS(), FailedWork: s.kept, Bytes: uint64(s.Bytes()), Change: s.Change,
 		Migration: s.Migration, Identity: s.Identity, Shared: s.Shared, StateVersion: s.StateVersion, Valid: r.IsValid(s.Owner),
 		ItemBytes: uint64(s.ItemBytes()), FirstEpoch: s.FirstEpoch, Asleep: s.IsAsleep(),
-		IsNew: s.IsNew, Sponsor: sponsor,
+		IsNew: s.IsNew, Sponsor: sponsor, Token: s.Token, User: s.User, DeadlineUS: s.DeadlineUS,
 	}
 }
 
@@ -73,7 +77,7 @@ func (r *Reader) Session(id string) (Summary, bool) {
 	if s == nil {
 		return Summary{}, false
 	}
-	return r.summary(s), true
+	return r.Summarize(s), true
 }
 
 // Location returns the owner of a session, or why the session does not exist. It never returns nil.
@@ -133,6 +137,8 @@ func describeHeader(r table.Readable, s *Session) *wire.SessionRow {
 		Identity:       s.Identity,
 		Address:        s.Address,
 		TtlUs:          s.TTLUS,
+		User:           s.User,
+		DeadlineUs:     s.DeadlineUS,
 		Shared:         s.Shared,
 		FirstEpoch:     s.FirstEpoch,
 		Recovery:       s.Recovery,

@@ -79,8 +79,11 @@ var (
 		}
 		return k.Uint(v.Secret).Uint(v.KeyHigh).Uint(v.KeyLow).Uint(v.FirstEpoch)
 	}}
-	// recordsOfShare totals the bytes of the idempotency records of each credential in each session.
+	// recordsOfShare totals the bytes of the idempotency records of each credential in each session. Back ends have no such limit.
 	recordsOfShare = &table.Sum[Record]{ID: 44, Term: func(k table.Key, v *Record) (table.Key, table.Counts) {
+		if wire.IsShareOfBackend(v.Share) {
+			return nil, table.Counts{}
+		}
 		return k.Uint(v.FirstEpoch).Uint(v.Share), table.Counts{int64(v.charge())}
 	}}
 	// recordsOfCaller totals the bytes of the idempotency records of each credential over all sessions, including ended
@@ -150,16 +153,16 @@ func (r *Reader) Record(session string, firstEpoch uint64, k *wire.KeyedCall) *R
 	return Records.Get(r, recordKey(table.NewKey(), session, scopeOf(firstEpoch, k.GetShare()), k.GetKeyHigh(), k.GetKeyLow()))
 }
 
-// ShareBytes returns the bytes that one credential's idempotency records take in one session. firstEpoch identifies the
+// ShareBytes returns the bytes that one user's idempotency records take in one session. firstEpoch identifies the
 // session, and share is the hash of the credential, as in wire.KeyedCall.
 func (r *Reader) ShareBytes(firstEpoch, share uint64) int {
 	return int(recordsOfShare.Get(r, table.NewKey().Uint(firstEpoch).Uint(share))[0])
 }
 
-// isShareFull reports whether the caller of k may store no further idempotency records. That is so if its records in all
+// IsShareFull reports whether the caller of k may store no further idempotency records. That is so if its records in all
 // sessions have reached a quarter of the disk budget, or quotaOfShare. A caller that is no back end also has a limit in the
 // session that firstEpoch identifies.
-func (r *Reader) isShareFull(firstEpoch uint64, k *wire.KeyedCall) bool {
+func (r *Reader) IsShareFull(firstEpoch uint64, k *wire.KeyedCall) bool {
 	share := k.GetShare()
 	if !wire.IsShareOfBackend(share) && r.ShareBytes(firstEpoch, share) >= wire.ClientShareBytes {
 		return true
@@ -208,7 +211,7 @@ func (r *Reader) LookUpKey(session string, firstEpoch uint64, k *wire.KeyedCall)
 	switch v := r.Record(session, firstEpoch, k); {
 	case v == nil && r.ranInEarlierSession(k):
 		return &wire.Reply{Replayed: true, Code: wire.Code_SESSION_CLOSED, Message: MessageEarlierSession}, wire.Code_OK
-	case v == nil && r.isShareFull(firstEpoch, k):
+	case v == nil && r.IsShareFull(firstEpoch, k):
 		return nil, wire.Code_TOO_MANY_KEYS
 	case v == nil:
 		return nil, wire.Code_OK

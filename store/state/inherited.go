@@ -88,7 +88,7 @@ func (r *Reader) RecentOwnerlessSessions() (list []Summary) {
 				continue
 			}
 			if s := r.peekHeader(id); s != nil && s.Owner == g.owner {
-				list = append(list, r.summary(s))
+				list = append(list, r.Summarize(s))
 			}
 		}
 	}

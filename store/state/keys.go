@@ -44,6 +44,9 @@ func (r *Reader) KeyBytes(s *Session, key string) int {
 	return entries.In(&s.Rows).Get(r, table.Key(key)).size()
 }
 
+// KeysOf returns the keys of a session. They may be read only as long as r.
+func (r *Reader) KeysOf(s *Session) Ordered { return storedEntries{entries.In(&s.Rows), r} }
+
 // ChangeKey sets or deletes a key of a session.
 func (tx *Tx) ChangeKey(s *Session, c *wire.Change) {
 	e := &tx.buffers.entry

@@ -19,7 +19,25 @@ var (
 	exportedByIdentity = &table.Index[exportedSession]{ID: 112, Key: func(k table.Key, e *exportedSession) table.Key {
 		return k.Uint(e.number).Text(e.header.Identity).Tail(e.id)
 	}}
+	sessionsByUser = &table.Index[Session]{ID: 113, Key: func(k table.Key, s *Session) table.Key {
+		if s.User == "" {
+			return nil
+		}
+		return k.Text(s.User).Tail(s.ID)
+	}}
+	exportedByUser = &table.Index[exportedSession]{ID: 114, Key: func(k table.Key, e *exportedSession) table.Key {
+		if e.header.User == "" {
+			return nil
+		}
+		return k.Uint(e.number).Text(e.header.User).Tail(e.id)
+	}}
 )
+
+// ListLogins is like ListSessions for the sessions that have the given Session.User.
+func (r *Reader) ListLogins(user string, p Page) []string {
+	ids := appendPage(nil, p, r, sessionsByUser, table.NewKey().Text(user), anyID)
+	return p.firstOf(appendPage(ids, p, r, exportedByUser, table.NewKey().Uint(r.Cells().Row().GetDepartures()).Text(user), anyID))
+}
 
 // ListSessions returns a page of the ids of the sessions that the given identity has opened, or of all sessions if the
 // identity is empty. It includes the sessions that this cell has exported in an unfinished handoff to another cell,
@@ -35,6 +53,11 @@ func (r *Reader) ListSessions(identity string, p Page) (ids []string) {
 		}
 		ids = append(ids, r.Cells().exportedIDs(p)...)
 	}
+	return p.firstOf(ids)
+}
+
+// firstOf sorts ids, and returns as many different ones as fit the page.
+func (p Page) firstOf(ids []string) []string {
 	slices.Sort(ids)
 	ids = slices.Compact(ids)
 	return ids[:min(len(ids), max(p.Limit, 0))]

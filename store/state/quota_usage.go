@@ -1,8 +1,6 @@
 package state
 
 import (
-	"slices"
-
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/store/table"
 )
@@ -157,13 +155,14 @@ type UserSession struct {
 	Bytes int64 // the user's part of the session
 }
 
-// SessionsOfUser returns up to limit sessions of this cell that count for a user, in the order of their ids, beginning
-// behind the id after.
+// SessionsOfUser returns up to limit sessions of this cell that count for a user, or are that user's logins. They are in the
+// order of their ids, beginning behind the id after.
 func (r *Reader) SessionsOfUser(identity, after string, limit int) (list []UserSession) {
+	page := Page{After: after, Limit: limit}
 	ids := r.paidSessions(identity, after, limit)
-	ids = appendPage(ids, Page{After: after, Limit: limit}, r, sessionsByIdentity, table.NewKey().Text(identity), anyID)
-	slices.Sort(ids)
-	for _, id := range ids[:min(len(ids), max(limit, 0))] {
+	ids = appendPage(ids, page, r, sessionsByIdentity, table.NewKey().Text(identity), anyID)
+	ids = appendPage(ids, page, r, sessionsByUser, table.NewKey().Text(identity), anyID)
+	for _, id := range page.firstOf(ids) {
 		s := r.Header(id)
 		bytes := s.openerUsage().Bytes
 		if s.Identity != identity {

@@ -62,6 +62,7 @@ func (r *Reader) NextDeadline() (us uint64, ok bool) {
 	}
 	consider(table.NextExpiry(r, r.JumpedUS()))
 	consider(r.keyspace.NextDeadline())
+	consider(r.firstSessionDeadline())
 	considerFirst(sessionsByExpiry.First(r, table.Range{}))
 	considerFirst(migrationsByDeadline.First(r, table.Range{}))
 	for _, g := range r.ownerGroups() { // a timer that is already due waits for its owner, not for log time

@@ -34,6 +34,8 @@ var Sessions = table.Declare(&table.Table[Session]{
 		sessionsWithFailures,
 		sessionsByOldestPush,
 		sessionsByIdentity,
+		sessionsByUser,
+		sessionsByDeadline,
 	},
 	Sums: []*table.Sum[Session]{
 		sessionsOfOwner,
@@ -68,6 +70,9 @@ type Session struct {
 	Token          string // the name of the API token with which a back end opened the session
 	TTLUS          uint64
 	Shared         bool
+	// User and DeadlineUS are as in wire.SessionAttributes. wire.SessionBytesFixed pays for them.
+	User       string
+	DeadlineUS uint64
 	// Sponsor is the user whose message has opened the session, unless that user is its opener. The session is then one of
 	// the sponsor's for the quota. A sponsor has no rights.
 	Sponsor wire.CallerKey
@@ -185,6 +190,13 @@ func (s *Session) code(c *table.Coder) {
 	table.Number(c, &s.paidPendingBytes)
 	table.Number(c, &s.Sponsor.Kind)
 	c.String(&s.Sponsor.Name)
+	c.String(&s.User)
+	c.Uint(&s.DeadlineUS)
+}
+
+// Attributes returns what a back end can change in the header.
+func (s *Session) Attributes() wire.Attributes {
+	return wire.Attributes{User: s.User, TTLUS: s.TTLUS, DeadlineUS: s.DeadlineUS}
 }
 
 // isValid reports whether a session that comes from a snapshot or from another cell satisfies the invariants on which

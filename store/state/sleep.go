@@ -27,6 +27,17 @@ func (s *Session) MaySleep(idleSince, untilUS uint64) bool {
 	return s.Change <= idleSince && !s.HasAttachedClient() && s.Migration == 0 && s.attempts == 0 && !hasDueWork
 }
 
+// NeedsNoOwner reports whether a session's keys may be read and changed without waking it (U1). It must be asleep, and have
+// neither work nor an end that awaits it. No former cluster may still serve it.
+func (r *Reader) NeedsNoOwner(s *Session) bool {
+	hasWork := s.roused || s.IsInUse()
+	hasEnded := r.ExpiredInOutage(s) || r.IsPastDeadline(s)
+	return s.IsAsleep() && !hasWork && !hasEnded && !r.IsRecovering()
+}
+
+// IsRecovering reports whether a former log of this cell may still serve its sessions.
+func (r *Reader) IsRecovering() bool { return r.AwaitsFormerClusterLeases() || r.Cells().Recovering() }
+
 // PutToSleep takes an idle session from its owner, and leaves it without one. That ends the epoch, but s.Epoch keeps
 // its value until the session is assigned again.
 func (tx *Tx) PutToSleep(s *Session) {
@@ -62,7 +73,7 @@ func (r *Reader) SessionsToWake(nowUS uint64, limit int) (list []Summary) {
 			break
 		}
 		if s := r.Header(string(id)); s.StateVersion <= newest {
-			list = append(list, r.summary(s))
+			list = append(list, r.Summarize(s))
 		}
 	}
 	return list

@@ -45,6 +45,7 @@ type httpResponse struct {
 	attempts int
 	// asksToWait is set if the response has the header Retry-After.
 	asksToWait bool
+	isAsleep   bool // it has the header Baton-Leader
 }
 
 func (r httpResponse) String() string { return fmt.Sprint(r.status, " ", r.body) }
@@ -77,11 +78,7 @@ func classifyResponse(resp httpResponse, err error) string {
 // retryable. It fails only when ctx ends.
 func (h *httpClient) retry(ctx context.Context, req httpRequest, first int, rng *rand.Rand) (httpResponse, error) {
 	for attempts, node := 1, first; ; attempts, node = attempts+1, rng.IntN(len(h.nodes)) {
-		timeoutMS := 500 + rng.IntN(1500)
-		if rng.IntN(8) == 0 { // abandons a call that is running or being committed
-			timeoutMS = 1 + rng.IntN(15)
-		}
-		resp, err := h.send(ctx, req, node%len(h.nodes), timeoutMS)
+		resp, err := h.send(ctx, req, node%len(h.nodes), drawTimeoutMS(rng))
 		if err == nil && resp.failure().Retryable {
 			err = errors.New(resp.String())
 		}
@@ -94,6 +91,13 @@ func (h *httpClient) retry(ctx context.Context, req httpRequest, first int, rng 
 			return httpResponse{attempts: attempts}, err
 		}
 	}
+}
+
+func drawTimeoutMS(rng *rand.Rand) int {
+	if rng.IntN(8) == 0 { // abandons a call that is running or being committed
+		return 1 + rng.IntN(15)
+	}
+	return 500 + rng.IntN(1500)
 }
 
 // responseDelayMax is how long a caller waits beyond the timeout that it has sent to the node.
@@ -113,8 +117,14 @@ func (h *httpClient) send(ctx context.Context, req httpRequest, node, timeoutMS 
 	defer resp.Body.Close()
 	body, err := io.ReadAll(resp.Body)
 	lastPush, _ := wire.ParsePushCursor(resp.Header.Get("Baton-Last-Push")) // only queries have it
-	asksToWait := resp.Header.Get("Retry-After") != ""
-	return httpResponse{status: resp.StatusCode, body: string(body), lastPush: lastPush.Seq, asksToWait: asksToWait}, err
+	asksToWait, isAsleep := resp.Header.Get("Retry-After") != "", resp.Header.Get("Baton-Leader") != ""
+	return httpResponse{
+		status:     resp.StatusCode,
+		body:       string(body),
+		lastPush:   lastPush.Seq,
+		asksToWait: asksToWait,
+		isAsleep:   isAsleep,
+	}, err
 }
 
 func (h *httpClient) do(ctx context.Context, req httpRequest, node int, header http.Header) (*http.Response, error) {

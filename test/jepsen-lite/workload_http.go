@@ -48,6 +48,8 @@ type httpCounts struct {
 	Retries      int `json:"retries"`
 	Repeats      int `json:"repeats"` // responses that were compared with an earlier response to the same key
 	LateCopies   int `json:"late_copies"`
+	AsleepReads  int `json:"asleep_reads"` // of package sleepers
+	AwakeReads   int `json:"awake_reads"`
 	Settled      int `json:"settled"` // ids that went through a task and an alarm
 	Events       int `json:"events"`
 	Gaps         int `json:"gaps"`
@@ -86,7 +88,7 @@ type completedCall struct {
 
 // newHTTPLoad starts the apps.
 func newHTTPLoad(ctx context.Context, l *load, sdk string) (*httpLoad, error) {
-	token, _, err := l.cluster.admin.CreateAPIToken(ctx, admin.APITokenRequest{Name: "callers", Prefix: journalPrefix})
+	token, _, err := l.cluster.admin.CreateAPIToken(ctx, admin.APITokenRequest{Name: "callers"})
 	if err != nil {
 		return nil, err
 	}
@@ -115,6 +117,7 @@ func (h *httpLoad) count(update func(*httpCounts)) {
 // run keeps journals under load until ctx ends, and returns when all operations have ended.
 func (h *httpLoad) run(ctx context.Context) {
 	var wg sync.WaitGroup
+	wg.Go(func() { h.runSleepers(ctx) })
 	type slots = []func(context.Context, string, *rand.Rand)
 	busy, quiet := slices.Repeat(slots{h.runJournal}, journalSlots), slices.Repeat(slots{h.runQuietJournal}, quietSlots)
 	for slot, runJournal := range slices.Concat(busy, quiet, slots{h.runLateCopies}) {
@@ -361,9 +364,11 @@ func (h *httpLoad) judge(ctx context.Context, by map[string][]history.Op) httpCo
 
 // journalState is the final state of a journal.
 type journalState struct {
-	IDs      []string `json:"ids"`
-	Settled  []string `json:"settled"`
-	lastPush uint64
+	IDs         []string `json:"ids"`
+	AsleepReads int      `json:"asleep_reads"` // of package sleepers
+	AwakeReads  int      `json:"awake_reads"`
+	Settled     []string `json:"settled"`
+	lastPush    uint64
 }
 
 // judge compares the journal's final state with all responses and events.

@@ -192,11 +192,34 @@ var sessionMutants = []Mutant{
 		},
 	},
 	{
+		Name:      "unconfirmed-sleeping-read",
+		Invariant: "U2",
+		Fault:     "a leader reads a sleeping session without asking whether it still leads",
+		Package:   "test/sim",
+		Test:      "TestDeposedLeaderReadsNoSleepingSession",
+		Complaint: `the former leader has read 1 after`,
+		Edits: []Edit{
+			{"worker/internal/unowned/unowned.go", "err := a.cfg.CatchUp(ctx);", "err := ctx.Err();"},
+		},
+	},
+	{
+		Name:      "awake-read-at-leader",
+		Invariant: "U1",
+		Fault:     "the leader reads the keys of a session that has an owner",
+		Package:   "test/sim",
+		Test:      "TestLeaderReadsNoAwakeSession",
+		Complaint: `the owner has read 1 after`,
+		Edits: []Edit{
+			{"worker/node_unowned.go", "return !isAwake &&", "return (!isAwake || kv.IsRead(req.GetCall().GetMethod())) &&"},
+			{"worker/internal/unowned/unowned.go", "case !st.NeedsNoOwner(s), ", "case "},
+		},
+	},
+	{
 		Name:      "refusal-binds-no-key",
 		Invariant: "R5",
 		Fault:     "a request that has found no session runs when a copy arrives later",
-		Nemesis:   "drain",
-		Complaint: `^late copy: `,
+		Storm:     "crash",
+		Complaint: `sleeper: \S+: a read got`,
 		Edits: []Edit{
 			{"store/idempotency.go", "\t\ttx.RecordReply(id, firstEpoch, key, refusal, isOverdraft)\n", ""},
 		},

@@ -114,6 +114,7 @@ func growAndShrink(t *testing.T, seed uint64, faulty bool) {
 		talks := s.loadTalks(4)
 		workflows := s.loadWorkflows(3)
 		added := slices.Concat(s.planCell("b"), s.planCell("c"))
+		defer t.Log(s.loadSleepers(s.admin, s.machines, 6))
 		probes.start(s)
 		trouble := &handoffNemesis{
 			w:        s.world,

@@ -13,7 +13,6 @@ import (
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/server"
 	"github.com/baton-cluster/baton/test/rig"
 )
 
@@ -350,12 +349,9 @@ func TestServiceBesideSlowLeader(t *testing.T) {
 // P11 for a client whose streams are relayed. The working nodes cannot answer it while they relay to an owner that is cut
 // off, and that owner refuses it at once. The client must not conclude that only the owner is alive.
 func TestRelayedClientLeavesANodeThatRefuses(t *testing.T) {
-	prepare := func(w *world) {
-		w.configure = func(_ *machine, cfg *server.Config) { cfg.Web = &server.Web{} }
-	}
 	for name, scheme := range map[string]string{"QUIC": "", "WebSocket": "http://"} {
 		t.Run(name, func(t *testing.T) {
-			preparedScene(t, 1, grades["whole"], prepare, func(s *stage) {
+			scene(t, func(s *stage) {
 				owner := s.followers()[0]
 				cfg := baton.ClientConfig{RelayOnly: true, PKI: s.pki(), Network: s.host(s.c.ip(2)), Clock: clock{start: s.start, rate: 1}}
 				for _, m := range s.machines {

@@ -1,10 +1,8 @@
 package sim
 
 import (
-	"context"
 	"crypto/rand"
 	"fmt"
-	"net"
 	"net/http"
 	"strings"
 	"sync"
@@ -13,10 +11,9 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/fsm"
-	"github.com/baton-cluster/baton/server"
 	"github.com/baton-cluster/baton/test/rig"
+	"github.com/baton-cluster/baton/test/sleepers"
 )
 
 // leavesMemory is a pause after which a session without clients is no longer active.
@@ -74,23 +71,11 @@ func (c *commandCounter) take() map[string]int {
 	return counts
 }
 
-// callOverHTTP counts up in a session, as the SDK of a back end does.
-func (s *stage) callOverHTTP(m *machine, token, id string) {
-	url := "http://" + m.user() + "/v1/sessions/" + id + "/calls/count%20up?open"
-	req, _ := http.NewRequestWithContext(s.c.within(callTime), http.MethodPost, url, nil)
-	req.Header = http.Header{"Authorization": {"Bearer " + token}, "Idempotency-Key": {rand.Text()}}
-	transport := &http.Transport{
-		DialContext:       func(ctx context.Context, _, addr string) (net.Conn, error) { return s.host(adminIP).Dial(ctx, addr) },
-		DisableKeepAlives: true,
-	}
-	resp, err := transport.RoundTrip(req)
-	if err != nil {
-		s.violation("%s: %v", id, err)
-		return
-	}
-	defer resp.Body.Close()
-	if resp.StatusCode != http.StatusOK {
-		s.violation("%s: %s", id, resp.Status)
+// countUp calls a session, as the SDK of a back end does.
+func (b backEnd) countUp(m *machine, id string) {
+	req := sleepers.Request{Method: http.MethodPost, Path: id + "/calls/count%20up?open", Key: rand.Text()}
+	if resp := b.send(b.w.ctx, m, req); resp.Status != http.StatusOK {
+		b.w.violation("%s: %v", id, resp)
 	}
 }
 
@@ -101,21 +86,19 @@ func TestCommandsOfQuietSessions(t *testing.T) {
 	g := lightLAN
 	g.sleepAfter = 3 * leavesMemory
 	prepare := func(w *world) {
-		w.configure = func(_ *machine, cfg *server.Config) { cfg.Web = &server.Web{} }
 		for _, m := range w.machines {
 			m.disk.check = commands.add
 		}
 	}
 	preparedScene(t, 1, g, prepare, func(s *stage) {
-		token, _, err := s.admin.CreateAPIToken(s.c.within(callTime), admin.APITokenRequest{Name: "shop"})
-		rig.Must(s.t, err)
+		shop := s.newBackEnd(s.admin)
 		nodeOf := func(i int) *machine { return s.machines[i%len(s.machines)] }
 		callAll := func(what string, pause time.Duration, kinds ...string) {
 			time.Sleep(pause)
 			commands.take()
 			var calls sync.WaitGroup
 			for i := range callers {
-				calls.Go(func() { s.callOverHTTP(nodeOf(i), token, fmt.Sprint("s", i)) })
+				calls.Go(func() { shop.countUp(nodeOf(i), fmt.Sprint("s", i)) })
 			}
 			calls.Wait()
 			got := commands.take()
@@ -132,7 +115,7 @@ func TestCommandsOfQuietSessions(t *testing.T) {
 		callAll("call after a pause", leavesMemory, "Write")
 
 		time.Sleep(leavesMemory)
-		s.callOverHTTP(s.leader(), token, "other")
+		shop.countUp(s.leader(), "other")
 		for round := range 3 { // together longer than sleepAfter: queries alone keep the sessions awake
 			began := time.Now()
 			for i := range callers {

@@ -12,7 +12,6 @@ import (
 	"github.com/baton-cluster/baton/internal/pki"
 	"github.com/baton-cluster/baton/internal/wire"
 	publicpki "github.com/baton-cluster/baton/pki"
-	"github.com/baton-cluster/baton/server"
 	"github.com/baton-cluster/baton/test/rig"
 )
 
@@ -129,10 +128,7 @@ func TestCutOffNodeKeepsRevocations(t *testing.T) {
 // TestCutOffNodeServesNoRevokedAPIToken: the node's management port is closed, so it does not learn of the revocation.
 // Back ends still reach its HTTP API.
 func TestCutOffNodeServesNoRevokedAPIToken(t *testing.T) {
-	serveHTTP := func(w *world) {
-		w.configure = func(_ *machine, cfg *server.Config) { cfg.Web = &server.Web{} }
-	}
-	preparedScene(t, 1, lightLAN, serveHTTP, func(s *stage) {
+	sceneOf(t, lightLAN, func(s *stage) {
 		leader, victim := s.leader(), s.followers()[0]
 		revoker := s.adminOf(leader)
 		defer revoker.Close()

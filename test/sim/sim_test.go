@@ -119,6 +119,10 @@ func (w *world) listWorkloads(a *admin.Client) []func() workload {
 			accounts, ids := w.openBank(w.clients[0], accountsCount, accountPeriod)
 			return workload{ids, func(*result) { w.settleBank(accounts) }}
 		},
+		func() workload {
+			l := w.loadSleepers(a, w.machines, 2)
+			return workload{settle: func(*result) { w.t.Log(l) }}
+		},
 		func() workload { return workload{sessions: w.loadTallies(a)} },
 		func() workload { return workload{sessions: w.loadListings()} },
 		func() workload { return workload{sessions: []string{w.loadBans()}} },

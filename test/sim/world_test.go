@@ -123,6 +123,7 @@ func (w *world) config(m *machine) server.Config {
 		UserAddr:         m.user(),
 		MgmtAddr:         m.mgmt(),
 		Redis:            server.Redis{Addr: m.redis()},
+		Web:              &server.Web{},
 		Join:             join,
 		Expect:           votersCount,
 		TargetVoters:     votersCount,

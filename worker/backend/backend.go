@@ -48,16 +48,17 @@ type Peers interface {
 	SendToOwner(ctx context.Context, owner *wire.Location, req *wire.CallReq) (*wire.CallResp, error)
 }
 
-// Config holds the dependencies of a Caller. All fields except Meter are required.
+// Config holds the dependencies of a Caller. All fields except Leaders and Meter are required.
 type Config struct {
-	ID     string // the node's id
-	Worker Worker
-	Router Router
-	Peers  Peers
-	Clock  env.Clock
-	Rand   io.Reader
-	Meter  *meter.Meter
-	Log    *slog.Logger
+	ID      string // the node's id
+	Worker  Worker
+	Router  Router
+	Peers   Peers
+	Leaders Leaders
+	Clock   env.Clock
+	Rand    io.Reader
+	Meter   *meter.Meter
+	Log     *slog.Logger
 }
 
 // Caller sends one node's requests to sessions. Its methods retry until their context ends

@@ -44,6 +44,8 @@ type Response struct {
 	// Owner is the id of the node to which the request was last sent. It is empty if no owner was found, or if the
 	// request has not ended in time.
 	Owner string
+	// IsAsleep is set if the session has no owner, and the node in Owner serves all such sessions of its cell.
+	IsAsleep bool
 }
 
 // CallAs runs a method on a session on behalf of a caller outside the cluster, such as an HTTP client. The call

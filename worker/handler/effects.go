@@ -76,6 +76,7 @@ func (tx *Tx) Keep() (*wire.Write, error) {
 		Sends:       tx.sends,
 		Close:       tx.closes,
 		TtlUs:       tx.ttlUS,
+		Attributes:  tx.attributes,
 		Expel:       tx.expelled,
 		Listing:     tx.listing,
 		Collections: withoutPushedValues(o.drafts.ownChanges()),
@@ -94,6 +95,7 @@ func (tx *Tx) Keep() (*wire.Write, error) {
 	slices.SortFunc(w.Changes, func(a, b *wire.Change) int { return strings.Compare(a.Key, b.Key) })
 	clear(o.own)
 	o.drafts.keep()
+	o.attributes = cmp.Or(tx.attributes, o.attributes)
 	o.last, o.keptBytes, o.timers, o.closing = w.Changes, o.bytes, append(o.timers, tx.timers...), o.closing || tx.closes
 	if len(w.Changes) > 0 || tx.advances {
 		o.label = cmp.Or(tx.label, NewLabel())

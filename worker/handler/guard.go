@@ -15,6 +15,8 @@ type Guard struct {
 	Log   *slog.Logger
 	// AwaitsJumpAfterRestore, if it is not nil, reports whether log time has yet to jump over the outage of a restore.
 	AwaitsJumpAfterRestore func() bool
+	// HasHadType, if it is not nil, is that of state.Reader.
+	HasHadType func(session string) bool
 }
 
 func (g *Guard) awaitsJumpAfterRestore() bool {

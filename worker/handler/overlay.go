@@ -26,11 +26,12 @@ type Overlay struct {
 	keptBytes int                 // size of the state without the writes in own
 	label     uint64              // label of the state without the writes in own; see label.go
 
-	timers  []*wire.TimerChange // the finished handlers' changes of alarms and tasks
-	member  *wire.MemberChange
-	removed *wire.TimerID // the timer that the running handler's Write removes; see RemoveTimer
-	closing bool
-	drafts  drafts
+	timers     []*wire.TimerChange // the finished handlers' changes of alarms and tasks
+	member     *wire.MemberChange
+	removed    *wire.TimerID // the timer that the running handler's Write removes; see RemoveTimer
+	closing    bool
+	attributes *wire.SessionAttributes // the last that a finished handler has set, or nil
+	drafts     drafts
 }
 
 type buffered struct {

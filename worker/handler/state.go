@@ -34,6 +34,8 @@ type State interface {
 	Expulsions() *wire.Expulsions
 	// IsNew reports whether the session's type has yet to create the session.
 	IsNew() bool
+	// Attributes returns the session's user, TTL and deadline.
+	Attributes() wire.Attributes
 }
 
 // Request is the request for which a handler runs.
@@ -44,6 +46,8 @@ type Request struct {
 	IsStored bool
 	// IsUpgrade is set for the hook that upgrades the session's state.
 	IsUpgrade bool
+	// IsOfBackend is set if the caller has an API token, or is a node.
+	IsOfBackend bool
 	// Permission is the caller's. It is unspecified for alarms and hooks.
 	Permission wire.Permission
 	// Claims is the JSON object with the claims of a client's credentials, or empty. It must not be modified.

@@ -33,7 +33,8 @@ type Tx struct {
 	sent       int      // the total size of the payloads in sends, in bytes
 	recipients []string // the recipient of each push, "" for all clients; nil if every push is for all
 	expelled   []string
-	listing    *wire.Listing // nil if the handler leaves the listing as it is
+	listing    *wire.Listing           // nil if the handler leaves the listing as it is
+	attributes *wire.SessionAttributes // likewise
 	closes     bool
 	ttlUS      uint64 // see ShortenTTL
 	signals    []room.Addressed

@@ -12,6 +12,8 @@ import (
 type Request struct {
 	Identity, Prefix, After string
 	Limit                   int
+	// WithLogins adds the sessions whose user is Identity. A user must not get these.
+	WithLogins bool `json:",omitempty"`
 
 	// Tag, if set, replaces the fields above.
 	Tag *state.TagQuery `json:",omitempty"`
@@ -43,10 +45,14 @@ func ReadCell(view func(func(*state.Reader)), r Request) (page CellPage, err err
 				page.Arrived = append(page.Arrived, id)
 			}
 		}
-		if r.Tag == nil {
-			page.IDs = st.ListSessions(r.Identity, state.Page{Prefix: r.Prefix, After: r.After, Limit: r.Limit})
-		} else {
+		if r.Tag != nil {
 			rows = st.View()
+			return
+		}
+		p := state.Page{Prefix: r.Prefix, After: r.After, Limit: r.Limit}
+		page.IDs = st.ListSessions(r.Identity, p)
+		if r.WithLogins {
+			page.IDs = append(page.IDs, st.ListLogins(r.Identity, p)...)
 		}
 	})
 	if err == nil && r.Tag != nil { // the summaries may come from the disk, so the state is not locked meanwhile

@@ -66,7 +66,7 @@ func (cells Cells) List(ctx context.Context, o Options, user *wire.Grant) (Page,
 	}
 	o.Limit = cmp.Or(o.Limit, limitDefault)
 	if o.Tag == "" {
-		return cells.listIDs(ctx, o)
+		return cells.listIDs(ctx, o, user == nil)
 	}
 	q, err := o.tagQuery()
 	if err != nil {
@@ -124,8 +124,11 @@ func (o Options) tagQuery() (state.TagQuery, error) {
 	return q, wire.CheckTag(o.Tag)
 }
 
-func (cells Cells) listIDs(ctx context.Context, o Options) (Page, error) {
-	parts, err := cells.read(ctx, Request{Identity: o.Identity, Prefix: o.Prefix, After: o.After, Limit: o.Limit + 1})
+func (cells Cells) listIDs(ctx context.Context, o Options, withLogins bool) (Page, error) {
+	parts, err := cells.read(
+		ctx,
+		Request{Identity: o.Identity, Prefix: o.Prefix, After: o.After, Limit: o.Limit + 1, WithLogins: withLogins},
+	)
 	if err != nil {
 		return Page{}, err
 	}

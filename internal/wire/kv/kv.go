@@ -5,6 +5,9 @@ package kv
 import (
 	"encoding/binary"
 
+	"google.golang.org/protobuf/encoding/protowire"
+	"google.golang.org/protobuf/proto"
+
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
@@ -21,6 +24,61 @@ const (
 	MethodPush   = "kv.push"   // payload, pushed to the session's clients
 	MethodEcho   = "echo"      // payload → payload, writes nothing
 )
+
+// These methods are only for back ends. Their inputs and replies are protobuf messages.
+const (
+	MethodAll    = "kv.all"    // nothing → wire.KeysContents
+	MethodPeek   = "kv.peek"   // like MethodAll, but it does not restart the TTL
+	MethodUpdate = "kv.update" // wire.KeysUpdate → nothing
+)
+
+// IsRead reports whether a method does nothing but read keys.
+func IsRead(method string) bool {
+	return method == MethodGet || method == MethodAll || method == MethodPeek
+}
+
+// IsWrite reports whether a method does nothing but change keys and attributes.
+func IsWrite(method string) bool {
+	switch method {
+	case MethodPut, MethodDelete, MethodCAS, MethodIncr, MethodUpdate:
+		return true
+	}
+	return false
+}
+
+// KeysOf returns the keys that a request for which IsRead or IsWrite holds may read or change, or reports that it needs all.
+// An invalid request needs none.
+func KeysOf(method string, payload []byte) (keys []string, all bool) {
+	switch method {
+	case MethodAll, MethodPeek:
+		return nil, true
+	case MethodUpdate:
+		u, err := DecodeUpdate(payload)
+		for _, c := range u.GetChanges() {
+			keys = append(keys, c.GetKey())
+		}
+		return keys, err == nil && (u.GetClear() || u.IfVersion != nil)
+	}
+	key, _ := protowire.ConsumeString(payload)
+	return []string{key}, false
+}
+
+// changesMax is the number of keys that fit into a session.
+const changesMax = wire.StateBytesMax / wire.EntryOverheadBytes
+
+// DecodeUpdate decodes the input of MethodUpdate, or fails with BAD_REQUEST.
+func DecodeUpdate(payload []byte) (*wire.KeysUpdate, error) {
+	fields := 0 // they are counted first, because a decoded change takes far more memory than its encoding
+	isSmall := wire.ScanFields(payload, func(protowire.Number, uint64) bool { return true }, func(protowire.Number, []byte) bool {
+		fields++
+		return fields <= changesMax
+	})
+	u := &wire.KeysUpdate{}
+	if !isSmall || proto.Unmarshal(payload, u) != nil || len(u.ProtoReflect().GetUnknown()) > 0 {
+		return nil, wire.Errorf(wire.Code_BAD_REQUEST, "the input must be a KeysUpdate with fewer than %d changes", changesMax)
+	}
+	return u, nil
+}
 
 // MethodPrefix begins the names of the methods that read or change a session.
 const MethodPrefix = "kv."

@@ -6,10 +6,11 @@ import {
   type RequestOptions,
   Session,
   type TicketOptions,
+  type WriteOptions,
 } from './client.js'
 import type { Shared } from './client/session.js'
 import type { AnyType } from './client/types.js'
-import { refuseEmpty } from './client/values.js'
+import { encodeJSON, refuseEmpty } from './client/values.js'
 import { Owners } from './owners.js'
 
 export { BatonError, Keys, narrow, Session } from './client.js'
@@ -26,6 +27,38 @@ export interface RevokeOptions extends RequestOptions {
 export interface Revoked {
   clients: number
   unreachable: string[]
+}
+
+/** All that `update` can change in a session, at one moment. */
+export interface Contents {
+  /** A value that is not JSON is a Uint8Array. */
+  keys: Record<string, any>
+  user: string
+  ttlSeconds: number | 'never'
+  deadline: Date | null
+  /** A hash of the other fields, for `ifVersion`. */
+  version: string
+}
+
+/**
+ * A change of several keys. `clear`, `delete` and `set` apply in this order. `user`, `ttlSeconds` and `deadline` need a
+ * session without a type, and an API token with the permission `close`.
+ */
+export interface Update {
+  /** Deletes all keys. */
+  clear?: boolean
+  delete?: readonly string[]
+  /** The values are JSON. */
+  set?: Record<string, unknown>
+  /** The user whose login the session is, or '' for nobody. That user gets no access, and her quota does not apply. */
+  user?: string
+  /** How long the session lives after its last use: at least 1. */
+  ttlSeconds?: number | 'never'
+  /** When the session ends even if it is in use, by the clocks of the nodes. `null` removes the deadline. */
+  deadline?: Date | null
+  /** The update fails with `condition_failed` unless the session has this user, and this version. */
+  ifUser?: string
+  ifVersion?: string
 }
 
 export interface BackEndOptions extends ClientOptions {
@@ -114,6 +147,36 @@ export class BackEndSession<T extends AnyType = AnyType> extends Session<T> {
   constructor(shared: Shared, id: string, access: { token?: string; ticket?: string; open?: boolean }) {
     super(shared, id, access)
     this.#opens = access.open ?? false
+  }
+
+  /** Returns all keys, apart from the state of an app. With `peek`, the read does not restart the session's TTL. */
+  async getAll(options: RequestOptions & { peek?: boolean } = {}): Promise<Contents> {
+    const route = { verb: 'GET', path: options.peek ? '/keys?peek' : '/keys' }
+    const reply = await Session.run(this, { writes: false, method: '', payload: new Uint8Array(), route }, options)
+    const binary = Object.entries<string>(reply.binary ?? {}).map(([key, text]) => [key, Uint8Array.from(atob(text), c => c.charCodeAt(0))])
+    return {
+      keys: { ...reply.keys, ...Object.fromEntries(binary) },
+      user: reply.user,
+      ttlSeconds: reply.ttl_s,
+      deadline: reply.deadline_ms ? new Date(reply.deadline_ms) : null,
+      version: reply.version,
+    }
+  }
+
+  /** Applies an update once, as a whole or not at all. With the option `open`, it opens the session if there is none. */
+  async update(update: Update, options: WriteOptions = {}): Promise<void> {
+    const { ttlSeconds, deadline, ifUser, ifVersion, ...rest } = update
+    for (const name of ['ifUser', 'ifVersion'] as const)
+      if (name in update && update[name] === undefined) throw new TypeError(`${name} is undefined: give it a value, or leave it out`)
+    if (Object.values(rest.set ?? {}).includes(undefined)) throw new TypeError('a value is undefined: use delete to remove its key')
+    const body = encodeJSON({
+      ...rest,
+      ttl_s: ttlSeconds,
+      deadline_ms: deadline === null ? 0 : deadline && Math.max(deadline.getTime(), 1),
+      if_user: ifUser,
+      if_version: ifVersion,
+    })
+    await Session.run(this, { writes: true, method: '', payload: body, route: { verb: 'POST', path: '/keys', body } }, options)
   }
 
   /**

@@ -24,6 +24,8 @@ export class Owners implements Router {
   readonly #urls: string[]
   readonly #ownerBySession = new Map<string, string>()
   readonly #nodeByURL = new Map<string, string>()
+  /** The node that serves the keys of the sessions that have no owner. */
+  #leader: string | undefined
   #relays = 0
   #probedAt = -Infinity
 
@@ -35,15 +37,19 @@ export class Owners implements Router {
   }
 
   choose(path: string): string | undefined {
-    return this.#findURL(this.#ownerBySession.get(sessionOf(path)))
+    const isOfKeys = /^\/v1\/sessions\/[^/?]+\/keys/.test(path)
+    return this.#findURL(this.#ownerBySession.get(sessionOf(path)) ?? (isOfKeys ? this.#leader : undefined))
   }
 
   learn(path: string, { node: url, headers }: Answer): void {
-    const owner = headers.get('baton-owner')
+    const leader = headers.get('baton-leader')
+    const owner = headers.get('baton-owner') ?? leader
     if (!owner || this.#urls.length < 2) return
     this.#noteNode(url, headers)
     if (this.#ownerBySession.size >= sessionsMax) this.#ownerBySession.clear()
-    this.#ownerBySession.set(sessionOf(path), owner)
+    this.#leader = leader ?? this.#leader
+    if (leader) this.#ownerBySession.delete(sessionOf(path))
+    else this.#ownerBySession.set(sessionOf(path), owner)
     if (!this.#findURL(owner) && ++this.#relays >= relaysBeforeProbes) this.#probeAll()
   }
 
@@ -54,6 +60,7 @@ export class Owners implements Router {
   forget(url: string): void {
     const node = this.#nodeByURL.get(url)
     if (!this.#nodeByURL.delete(url)) return
+    if (node === this.#leader) this.#leader = undefined
     for (const [session, owner] of this.#ownerBySession) if (owner === node) this.#ownerBySession.delete(session)
   }
 

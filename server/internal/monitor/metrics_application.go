@@ -69,6 +69,11 @@ var (
 	metricRecords     = newMetricDesc("idempotency_records", "Idempotency records in the cluster, as this node has applied it.")
 	metricRecordBytes = newMetricDesc("idempotency_record_bytes", "Bytes that idempotency records count against the disk budget.")
 	metricReplays     = newMetricDesc("idempotency_replays_total", "Repeated calls that this node, as the owner, answered from a record.")
+	metricUnowned     = newMetricDesc(
+		"unowned_requests_total",
+		"Requests of back ends for keys that this node, as the leader, has served without an owner, or has passed_on to an owner.",
+		"result",
+	)
 	metricKeyRefusals = newMetricDesc(
 		"idempotency_refusals_total",
 		"Calls that this node, as the owner, refused for their key: reused with another input, or share_full.",
@@ -136,4 +141,6 @@ func (src *Sources) collectRecords(to sink) {
 	to.counter(metricReplays, src.Worker.Count(worker.KeyReplayed))
 	to.counter(metricKeyRefusals, src.Worker.Count(worker.KeyReused), "reused")
 	to.counter(metricKeyRefusals, src.Worker.Count(worker.KeyShareFull), "share_full")
+	to.counter(metricUnowned, src.Worker.Count(worker.UnownedServed), "served")
+	to.counter(metricUnowned, src.Worker.Count(worker.UnownedPassedOn), "passed_on")
 }

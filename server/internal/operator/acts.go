@@ -73,7 +73,7 @@ func (o *Operator) readSession(ctx context.Context, req admin.ReadRequest) (admi
 		o.cfg.State.View(func(st *state.Reader) { out.LogStartUS = st.SnapshotTime().LogStartUS() })
 		out.Record, err = proto.Marshal(&wire.SessionRow{
 			Identity: row.GetIdentity(), TtlUs: row.GetTtlUs(), Shared: row.GetShared(), StateVersion: row.GetStateVersion(),
-			IsNew: row.GetIsNew(), Timers: row.GetTimers(), Listing: row.GetListing(),
+			IsNew: row.GetIsNew(), Timers: row.GetTimers(), Listing: row.GetListing(), User: row.GetUser(), DeadlineUs: row.GetDeadlineUs(),
 		})
 		if err != nil {
 			return out, err

@@ -104,6 +104,7 @@ func (o *Operator) sessionInfo(s state.Summary, now uint64) admin.SessionInfo {
 		Epoch:        s.Epoch,
 		Identity:     s.Identity,
 		Sponsor:      s.Sponsor,
+		User:         s.User,
 		Attached:     s.Attached,
 		Asleep:       s.Asleep,
 		TTLS:         int64(s.TTLUS / 1e6),
@@ -115,6 +116,9 @@ func (o *Operator) sessionInfo(s state.Summary, now uint64) admin.SessionInfo {
 	}
 	if s.Valid {
 		i.Owner = o.cfg.Roster.WorkerName(s.Owner.GetWorker())
+	}
+	if s.DeadlineUS != 0 {
+		i.Deadline = time.UnixMicro(int64(s.DeadlineUS)).UTC()
 	}
 	if s.TTLUS == wire.TTLNeverUS {
 		i.TTLS = -1

@@ -94,6 +94,9 @@ func (s *Session) Expulsions() *wire.Expulsions { return s.Expelled }
 // IsNew implements handler.State.
 func (*Session) IsNew() bool { return false }
 
+// Attributes implements handler.State.
+func (*Session) Attributes() wire.Attributes { return wire.DefaultAttributes }
+
 // AttachedMembers implements handler.State.
 func (s *Session) AttachedMembers() []handler.Member { return s.Attached }
 

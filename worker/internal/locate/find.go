@@ -96,6 +96,12 @@ func (r *Router) IsOfUnknownType(session string) (unknown bool) {
 	return unknown
 }
 
+// HasCachedOwner reports whether Find has just found the owner of a session in another cell.
+func (r *Router) HasCachedOwner(session string) bool {
+	loc, _ := r.cache.get(r.cfg.Clock.Now(), session)
+	return loc != nil
+}
+
 // Forget makes the next Find of a session in another cell consult that cell's log. Call it when the owner that Find
 // has returned does not serve the session.
 func (r *Router) Forget(session string) { r.cache.forget(session) }

@@ -69,10 +69,15 @@ func (r *Router) openHere(ctx context.Context, o *wire.OpenSession, forwarded bo
 		// The next call looks for the session in the local replica. If the wait fails, that call asks the leader.
 		_ = r.cfg.AwaitApplied(ctx, res.GetPosition()>>state.PositionBits)
 	}
+	r.AwaitAnnounced(ctx, res)
+	return res, err
+}
+
+// AwaitAnnounced returns when messages from other cells can reach the session that a command has opened, if any (C11).
+func (r *Router) AwaitAnnounced(ctx context.Context, res *wire.Result) {
 	if version := res.GetRecordVersion(); version != 0 && r.cfg.Cells != nil {
 		r.cfg.Cells.AwaitAnnounced(ctx, version)
 	}
-	return res, err
 }
 
 // isRevoked reports whether, according to the local replica, the command would be refused because its client's

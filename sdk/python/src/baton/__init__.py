@@ -23,6 +23,7 @@ from ._errors import (
     AccessError,
     ApplicationError,
     BatonError,
+    ConditionFailedError,
     HandlerError,
     InvalidRequestError,
     KeyReusedError,
@@ -31,7 +32,7 @@ from ._errors import (
     UnknownSessionError,
 )
 from ._handlers import Error, Failure, Outcome
-from ._operations import MISSING, ListedSession, ListenToken, Revoked, Snapshot
+from ._operations import MISSING, Contents, ListedSession, ListenToken, Revoked, Snapshot
 from ._protocol import AppError, Caller, Member, PermanentError
 from ._pushes import Gap, Push
 from ._session_type import NoState, Permission, SessionType, StreamType
@@ -54,6 +55,8 @@ __all__ = [
     "BatonError",
     "Caller",
     "Client",
+    "ConditionFailedError",
+    "Contents",
     "Error",
     "Failure",
     "Fence",

@@ -215,6 +215,8 @@ class Session(_SessionBase[Connections]):
 class BackEndSession(Session):
     """A back end's handle of one session. It can also let users in and out."""
 
+    get_all = _blocking(SessionOperations.get_all)
+    update = _blocking(SessionOperations.update)
     listen_token = _blocking(SessionOperations.listen_token)
     open_token = _blocking(SessionOperations.open_token)
     revoke = _blocking(SessionOperations.revoke)
@@ -270,6 +272,8 @@ class AsyncSession(_SessionBase[AsyncConnections]):
 class AsyncBackEndSession(AsyncSession):
     """Is BackEndSession for asyncio."""
 
+    get_all = _awaitable(SessionOperations.get_all)
+    update = _awaitable(SessionOperations.update)
     listen_token = _awaitable(SessionOperations.listen_token)
     open_token = _awaitable(SessionOperations.open_token)
     revoke = _awaitable(SessionOperations.revoke)

@@ -54,6 +54,10 @@ class SessionExistsError(BatonError):
     """The id is in use by a session with another secret."""
 
 
+class ConditionFailedError(BatonError):
+    """The session has another user or version than an update requires."""
+
+
 class AccessError(BatonError):
     """The token is wrong, expired or revoked, names another user than before, or does not allow the request."""
 
@@ -87,6 +91,7 @@ _CLASS_BY_CODE = {
         HandlerError: "handler_error handler_panic handler_timeout app_crashed upgrade_failed",
         UnknownSessionError: "unknown_session session_closed session_expired",
         SessionExistsError: "session_exists",
+        ConditionFailedError: "condition_failed",
         AccessError: "not_authorised permission_denied bad_secret revoked logged_out key_unknown token_unknown token_used"
         " token_expired token_revoked token_wrong_session token_wrong_cluster",
         InvalidRequestError: "bad_request bad_payload bad_session_id bad_key not_read_only unknown_method"

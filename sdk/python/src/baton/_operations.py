@@ -4,7 +4,9 @@ import base64
 import json
 import re
 import secrets
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
+from datetime import datetime, timezone
 from typing import Any, Final, Literal, NamedTuple
 from urllib.parse import quote, urlencode
 
@@ -44,6 +46,20 @@ class ListenToken:
     def url(self) -> str:
         """The stream's URL at `node`."""
         return self.node + self.path
+
+
+@dataclass(frozen=True)
+class Contents:
+    """All that `update` can change in a session, at one moment."""
+
+    #: A value that is not JSON is bytes.
+    keys: dict[str, Any]
+    user: str
+    #: In seconds.
+    ttl: int | Literal["never"]
+    deadline: datetime | Literal["never"]
+    #: A hash of the other fields, for `if_version`.
+    version: str = ""
 
 
 class Revoked(NamedTuple):
@@ -153,15 +169,16 @@ class SessionOperations:
         #: Of every request. A login's Baton-Life keeps the handle from reaching or opening a later session with this id.
         self.headers: dict[str, str] = {}
 
-    def destroy(self, *, timeout: float | None = None) -> Operation[None]:
-        """Deletes the session, and succeeds if there is none. It deletes at most one session, and none after a success.
+    def destroy(self, *, timeout: float | None = None) -> Operation[bool]:
+        """Deletes the session, and returns whether there was one. It deletes at most one session, and none after a success.
 
         If the session has a type, a user gets AccessError: call a handler that runs `tx.destroy()`.
         """
         try:
             yield from self._send("DELETE", "", b"", timeout, secrets.token_hex(16))
         except UnknownSessionError:
-            pass
+            return False
+        return True
 
     def call(
         self,
@@ -285,6 +302,47 @@ class SessionOperations:
             {"value": value} if old is MISSING else {"old": dump_input(old, "old", reveals=False), "value": value}
         )
         return self._write("POST", f"/keys/{_escape(key)}/cas", body, idempotency_key, open, timeout)
+
+    def get_all(self, *, peek: bool = False, timeout: float | None = None) -> Operation[Contents]:
+        """Returns all keys, apart from the state of an app. With `peek`, the read does not restart the session's TTL."""
+        _, response = yield from self._send("GET", "/keys?peek" if peek else "/keys", b"", timeout)
+        body = _decode(response)
+        binary = {key: base64.b64decode(text) for key, text in body.get("binary", {}).items()}
+        deadline = datetime.fromtimestamp(body["deadline_ms"] / 1000, timezone.utc)
+        return Contents(body["keys"] | binary, body["user"], body["ttl_s"], deadline if body["deadline_ms"] else "never", body["version"])
+
+    def update(
+        self,
+        set: Mapping[str, Any] | None = None,
+        *,
+        delete: Iterable[str] = (),
+        clear: bool = False,
+        user: str | None = None,
+        ttl: int | Literal["never"] | None = None,
+        deadline: datetime | Literal["never"] | None = None,
+        if_user: str = NOT_GIVEN,
+        if_version: str = NOT_GIVEN,
+        idempotency_key: str | None = None,
+        open: bool = False,
+        timeout: float | None = None,
+    ) -> Operation[None]:
+        """Changes several keys once, as a whole or not at all: `clear` deletes all keys, then `delete` and `set` apply.
+
+        `user` names the user whose login the session is, or is "" for nobody. That user gets no access, and her quota does
+        not apply. `ttl` is how many seconds the session lives after its last use. At its `deadline` it ends even if it is in
+        use. These three need a session without a type, and an API token with the permission `close`.
+
+        It raises ConditionFailedError unless the session has `if_user` and `if_version`. The other options are those of call.
+        """
+        if isinstance(delete, str):
+            raise InvalidTypeError("delete is a list of keys")
+        values = dict(set or {})
+        _VALUE.encode(values)
+        body: dict[str, Any] = {"clear": clear, "delete": sorted(delete), "set": values, "user": user, "ttl_s": ttl}
+        if deadline is not None:
+            body["deadline_ms"] = 0 if deadline == "never" else max(round(deadline.timestamp() * 1000), 1)
+        body |= {name: value for name, value in (("if_user", if_user), ("if_version", if_version)) if value is not NOT_GIVEN}
+        return self._write("POST", "/keys", _encode(body), idempotency_key, open, timeout)
 
     def _write(
         self, method: str, path: str, body: bytes, key: str | None, open: bool, timeout: float | None

@@ -19,6 +19,7 @@ _PROBE_INTERVAL = 10.0
 _PROBE_TIMEOUT = 2.0
 
 _SESSION_PATH = re.compile(r"/v1/sessions/([^/?]+)")
+_KEYS_PATH = re.compile(r"/v1/sessions/[^/?]+/keys")
 
 
 class Owners:
@@ -37,23 +38,29 @@ class Owners:
         self._tls = functools.cache(lambda: httpx.create_ssl_context(verify=verify))
         self._owner_by_session: dict[str, str] = {}
         self._node_by_url: dict[str, str] = {}
+        self._leader: str | None = None  # it serves the keys of the sessions that have no owner
         self._relays = 0
         self._probed_at = -math.inf
 
     def choose(self, path: str) -> str | None:
         """Returns the URL for the first attempt of a request, or None if any node will do."""
-        owner = self._owner_by_session.get(_session_of(path))
+        owner = self._owner_by_session.get(_session_of(path), self._leader if _KEYS_PATH.match(path) else None)
         return self._find_url(owner) if owner else None
 
     def learn(self, path: str, url: str, response: httpx.Response) -> None:
         """Takes the successful response to a request."""
-        owner = response.headers.get("Baton-Owner")
+        leader = response.headers.get("Baton-Leader")
+        owner = response.headers.get("Baton-Owner", leader)
         if not owner or len(self._urls) < 2:
             return
         self._note_node(url, response)
         if len(self._owner_by_session) >= _SESSIONS_MAX:
             self._owner_by_session.clear()
-        self._owner_by_session[_session_of(path)] = owner
+        if leader:
+            self._leader = leader
+            self._owner_by_session.pop(_session_of(path), None)
+        else:
+            self._owner_by_session[_session_of(path)] = owner
         if not self._find_url(owner):
             self._relays += 1
             if self._relays >= _RELAYS_BEFORE_PROBES:
@@ -63,6 +70,8 @@ class Owners:
         """Forgets a URL that has failed. It also forgets the node's sessions, because a node that is cut off from its
         cluster still answers probes."""
         if node := self._node_by_url.pop(url, None):
+            if node == self._leader:
+                self._leader = None
             known = self._owner_by_session.copy()  # other threads may change it
             self._owner_by_session = {session: owner for session, owner in known.items() if owner != node}
 

@@ -1,0 +1,112 @@
+package backend
+
+import (
+	"context"
+	"maps"
+	"net/http"
+	"slices"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/internal/wire/kv"
+)
+
+// Contents is all that an [Update] can change, at one moment.
+type Contents struct {
+	Keys     map[string][]byte
+	User     string
+	TTL      time.Duration
+	Deadline time.Time // zero if there is none
+	// Version is a hash of the other fields, for [Update].IfVersion.
+	Version string
+}
+
+// GetAll returns all keys of the session, apart from the state of an app.
+func (s Session) GetAll(ctx context.Context) (Contents, error) { return s.read(ctx, kv.MethodAll) }
+
+// Peek is like GetAll, but does not restart the session's TTL.
+func (s Session) Peek(ctx context.Context) (Contents, error) { return s.read(ctx, kv.MethodPeek) }
+
+func (s Session) read(ctx context.Context, method string) (Contents, error) {
+	reply, err := s.Query(ctx, method, nil)
+	if err != nil {
+		return Contents{}, err
+	}
+	in := &wire.KeysContents{}
+	if proto.Unmarshal(reply.Payload, in) != nil || in.GetVersion() == "" {
+		return Contents{}, wire.Errorf(
+			wire.Code_BAD_PAYLOAD,
+			"the response does not have the keys of a session: check the URLs of the nodes",
+		)
+	}
+	a := wire.AttributesOf(in.GetAttributes())
+	c := Contents{Keys: map[string][]byte{}, User: a.User, TTL: time.Duration(a.TTLUS) * time.Microsecond, Version: in.GetVersion()}
+	if a.DeadlineUS != 0 {
+		c.Deadline = time.UnixMicro(int64(a.DeadlineUS)).UTC()
+	}
+	for _, k := range in.GetKeys() {
+		if k.Value == nil {
+			k.Value = []byte{}
+		}
+		c.Keys[k.GetKey()] = k.Value
+	}
+	return c, nil
+}
+
+// Update is a change of several keys, which takes effect as a whole or not at all. A zero field changes and requires nothing.
+type Update struct {
+	// Open opens the session if there is none. Nobody gets a ticket for it, and its TTL is an hour by default.
+	Open bool
+
+	// Clear, Delete and Set apply in this order. Clear deletes all keys.
+	Clear  bool
+	Delete []string
+	Set    map[string][]byte
+
+	// User, TTL and Deadline need a session without a type, and an API token with the permission close.
+	//
+	// User names the user whose login the session is, or is "" for nobody. That user gets no access, and her quota does not
+	// apply. [Client.ListByIdentity] finds her logins.
+	User *string
+	// TTL is how long the session lives after its last use: at least a second, or [baton.TTLNever].
+	TTL time.Duration
+	// Deadline is when the session ends even if it is in use, by the clocks of the nodes. The zero time removes the deadline.
+	Deadline *time.Time
+
+	// IfUser and IfVersion are the [Contents] that the session must have.
+	IfUser    *string
+	IfVersion *string
+}
+
+// Update applies u once. It fails with [baton.CodeConditionFailed] if the session has another user or version than u requires.
+func (s Session) Update(ctx context.Context, u Update) error {
+	out := &wire.KeysUpdate{Clear: u.Clear, User: u.User, IfUser: u.IfUser, IfVersion: u.IfVersion}
+	if u.TTL != 0 {
+		out.TtlUs = proto.Uint64(uint64(max(u.TTL.Microseconds(), 0)))
+	}
+	switch {
+	case u.Deadline == nil:
+	case u.Deadline.IsZero():
+		out.DeadlineUs = proto.Uint64(0)
+	default:
+		out.DeadlineUs = proto.Uint64(uint64(max(u.Deadline.UnixMicro(), 1)))
+	}
+	for _, key := range u.Delete {
+		out.Changes = append(out.Changes, &wire.Change{Key: key, Delete: true})
+	}
+	for _, key := range slices.Sorted(maps.Keys(u.Set)) { // a repeat under the same idempotency key must have the same bytes
+		out.Changes = append(out.Changes, &wire.Change{Key: key, Value: u.Set[key]})
+	}
+	body, err := proto.Marshal(out)
+	if err != nil {
+		return wire.Errorf(wire.Code_BAD_REQUEST, "keys and the names of users must be valid UTF-8")
+	}
+	path := "/calls/" + kv.MethodUpdate
+	if u.Open {
+		path += "?open"
+	}
+	_, err = s.write(ctx, http.MethodPost, path, body)
+	return err
+}

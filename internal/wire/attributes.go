@@ -1,0 +1,70 @@
+package wire
+
+import (
+	"strconv"
+	"time"
+	"unicode/utf8"
+
+	"github.com/cespare/xxhash/v2"
+)
+
+// DeadlineMaxUS is the end of the year 9999, in Unix microseconds.
+const DeadlineMaxUS = 253_402_300_799_999_999
+
+// Attributes is SessionAttributes as a value.
+type Attributes struct {
+	User       string
+	TTLUS      uint64
+	DeadlineUS uint64
+}
+
+// DefaultAttributes are those of a session that a call has opened.
+var DefaultAttributes = Attributes{TTLUS: uint64(TTLDefault / time.Microsecond)}
+
+// AttributesOf returns the attributes in a message, such as SessionAttributes or SessionRow.
+func AttributesOf(m interface {
+	GetUser() string
+	GetTtlUs() uint64
+	GetDeadlineUs() uint64
+}) Attributes {
+	return Attributes{m.GetUser(), m.GetTtlUs(), m.GetDeadlineUs()}
+}
+
+// Proto returns a as a message.
+func (a Attributes) Proto() *SessionAttributes {
+	return &SessionAttributes{User: a.User, TtlUs: a.TTLUS, DeadlineUs: a.DeadlineUS}
+}
+
+// Check returns BAD_REQUEST unless a session may have the attributes. TTLMax does not apply, because cookies often last a year.
+func (a Attributes) Check() error {
+	switch {
+	case len(a.User) > IdentityBytesMax, !utf8.ValidString(a.User):
+		return Errorf(Code_BAD_REQUEST, "a user's name has at most %d bytes of UTF-8", IdentityBytesMax)
+	case a.TTLUS < uint64(TTLMin/time.Microsecond), a.TTLUS > TTLNeverUS:
+		return Errorf(Code_BAD_REQUEST, "a ttl is a second to 250 years, or never")
+	case a.DeadlineUS > DeadlineMaxUS:
+		return Errorf(Code_BAD_REQUEST, "a deadline lies before the year 10000: check its unit")
+	}
+	return nil
+}
+
+// After returns the attributes that the Write w leaves a session.
+func (a Attributes) After(w *Write) Attributes {
+	if w.GetAttributes() != nil {
+		a = AttributesOf(w.GetAttributes())
+	}
+	a.TTLUS = w.TTLAfter(a.TTLUS)
+	return a
+}
+
+// NewKeysContents returns the contents of a session, given its keys in order.
+func NewKeysContents(keys []*Change, a Attributes) *KeysContents {
+	c, d := &KeysContents{Keys: keys, Attributes: a.Proto()}, xxhash.New()
+	writeAttributes(d, c.Attributes)
+	for _, k := range keys {
+		writeString(d, k.GetKey())
+		writeBytes(d, k.GetValue())
+	}
+	c.Version = strconv.FormatUint(d.Sum64(), 16)
+	return c
+}

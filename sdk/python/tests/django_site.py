@@ -1,0 +1,82 @@
+"""The site of test/logins, which describes its steps and its settings."""
+
+import json
+import os
+import sys
+import threading
+from datetime import timedelta
+from urllib.request import ProxyHandler, build_opener
+
+from django.conf import settings
+from django.core.servers.basehttp import ThreadedWSGIServer, WSGIRequestHandler
+from django.core.wsgi import get_wsgi_application
+from django.http import JsonResponse
+from django.urls import path
+
+import baton
+from baton.django import end_login, end_logins, list_logins
+
+site = json.loads(os.environ["SITE"])
+settings.configure(
+    SECRET_KEY="django",
+    ALLOWED_HOSTS=["*"],
+    ROOT_URLCONF=__name__,
+    LOGGING_CONFIG=None,
+    SESSION_ENGINE="django.contrib.sessions.backends.cache" if site["IsControl"] else "baton.django",
+    MIDDLEWARE=[("django.contrib.sessions.middleware" if site["IsControl"] else "baton.django") + ".SessionMiddleware"],
+    SESSION_COOKIE_NAME="session",
+    SESSION_COOKIE_AGE=site["Idle"] or site["Lifetime"],
+    SESSION_SAVE_EVERY_REQUEST=site["Idle"] > 0,
+    BATON_LOGINS={
+        "CLIENT": baton.BackEnd(site["Nodes"], site["Token"]),
+        "SECRET": site["Secret"],
+        "PREFIX": site["Prefix"],
+        "USER": lambda data: data.get("user"),
+    },
+)
+
+
+def serve(request):
+    session, logins = request.session, []
+    session.keys()  # loads the login, as a look at request.user would
+    for step in request.GET.getlist("do"):
+        match step.split(" "):
+            case "put", name, value:
+                session[name] = value
+            case "delete", name:
+                session.pop(name, None)
+            case ["renew"]:
+                session.cycle_key()
+                if site["Lifetime"] < site["Idle"]:
+                    session.set_expiry(timedelta(seconds=site["Lifetime"]))
+            case ["logout"]:
+                session.flush()
+            case ["save"]:
+                session.save()
+            case ["remember"]:
+                session.set_expiry(365 * 86400)
+            case "wait", gate:
+                build_opener(ProxyHandler({})).open(site["Gates"] + gate).close()
+            case "list", user:
+                logins = [{"id": id, "device": data["device"], "isCurrent": is_current} for id, data, is_current in list_logins(user, session)]
+            case "end", user, id:
+                end_login(user, id)
+            case "endall", user:
+                end_logins(user)
+            case "endothers", user:
+                end_logins(user, keep=session)
+    return JsonResponse({"fields": {name: value for name, value in session.items() if name != "_session_expiry"}, "logins": logins})
+
+
+class Handler(WSGIRequestHandler):
+    disable_nagle_algorithm = True
+
+
+urlpatterns = [path("", serve)]
+host, port = site["Addr"].split(":")
+ThreadedWSGIServer.request_queue_size = 128
+server = ThreadedWSGIServer((host, int(port)), Handler)
+server.set_app(get_wsgi_application())
+threading.Thread(target=server.serve_forever, daemon=True).start()
+sys.stdin.read()
+os._exit(0)

@@ -1,0 +1,50 @@
+// The site of test/logins, which describes its steps and its settings.
+import { promisify } from 'node:util'
+import express from 'express'
+import session from 'express-session'
+import { backEnd } from '../dist/backend.js'
+import { LoginStore } from '../dist/express.js'
+
+const site = JSON.parse(process.env.SITE)
+const options = { secret: 'cookie', name: 'session', resave: true, saveUninitialized: false, rolling: site.Idle > 0, cookie: { maxAge: (site.Idle || site.Lifetime) * 1000 } }
+const store = new LoginStore({
+  client: backEnd({ nodes: site.Nodes, token: site.Token }),
+  secret: site.Secret,
+  prefix: site.Prefix,
+  user: data => data.user,
+  lifetimeSeconds: site.Idle > 0 ? site.Lifetime : undefined,
+})
+const call = (req, method) => promisify(req.session[method]).call(req.session)
+
+const steps = {
+  put: (req, name, value) => (req.session[name] = value),
+  delete: (req, name) => delete req.session[name],
+  async renew(req) {
+    const fields = { ...req.session }
+    await call(req, 'regenerate')
+    Object.assign(req.session, fields)
+  },
+  logout: req => call(req, 'destroy'),
+  save: req => call(req, 'save'),
+  remember: req => (req.session.cookie.maxAge = 365 * 86_400_000),
+  wait: (_, gate) => fetch(site.Gates + gate),
+  stream: req => req.res.write(' '),
+  list: async (req, user) => (req.logins = (await store.list(user, req)).map(l => ({ ...l, device: l.session.device }))),
+  end: (_, user, id) => store.end(user, id),
+  endall: (_, user) => store.endAll(user),
+  endothers: (req, user) => store.endAll(user, { except: req }),
+}
+
+express()
+  .use(site.IsControl ? session(options) : store.middleware(options))
+  .get('/', async (req, res) => {
+    for (const step of [req.query.do ?? []].flat()) {
+      const [name, ...args] = step.split(' ')
+      await steps[name](req, ...args)
+    }
+    const { cookie, ...fields } = req.session ?? {}
+    res.end(JSON.stringify({ fields, logins: req.logins }))
+  })
+  .use((error, _req, res, _next) => res.status(500).end(String(error)))
+  .listen(site.Addr.split(':')[1], '127.0.0.1')
+process.stdin.resume().on('end', () => process.exit())

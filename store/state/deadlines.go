@@ -1,0 +1,39 @@
+package state
+
+import "github.com/baton-cluster/baton/store/table"
+
+// A session's deadline is a Unix time, so neither a restore nor a handoff to another cell moves it. It is compared with the
+// time of day on which the voters have agreed in the log (S12), and never with the clock of one node.
+
+var sessionsByDeadline = &table.Index[Session]{ID: 115, Key: func(k table.Key, s *Session) table.Key {
+	if s.DeadlineUS == 0 {
+		return nil
+	}
+	return k.Uint(s.DeadlineUS).Tail(s.ID)
+}}
+
+// unixAt converts a present or future log time to Unix microseconds. Until the voters have reported their clocks, log time
+// begins in 1970.
+func (r *Reader) unixAt(logUS uint64) uint64 {
+	return uint64(max(int64(logUS)+r.SnapshotTime().LogStartUS(), 0))
+}
+
+// HasPassed reports whether a Session.DeadlineUS has passed at the log time nowUS.
+func (r *Reader) HasPassed(deadlineUS, nowUS uint64) bool {
+	return deadlineUS != 0 && deadlineUS <= r.unixAt(max(nowUS, r.TimeUS()))
+}
+
+// IsPastDeadline reports whether a session only waits for the command Expire, because its deadline has passed (S16).
+func (r *Reader) IsPastDeadline(s *Session) bool { return r.HasPassed(s.DeadlineUS, r.TimeUS()) }
+
+// SessionsPastDeadline returns up to limit sessions whose deadline had passed at the log time byUS, the earliest first.
+func (r *Reader) SessionsPastDeadline(byUS uint64, limit int) []Summary {
+	return r.summaries(idsUntil(r, sessionsByDeadline, table.Range{}, r.unixAt(byUS), limit))
+}
+
+// firstSessionDeadline returns the log time of the earliest deadline of a session.
+func (r *Reader) firstSessionDeadline() (logUS uint64, found bool) {
+	key, found := sessionsByDeadline.First(r, table.Range{})
+	unixUS, _ := key.CutUint()
+	return r.TimeUS() + TimeLeft(unixUS, r.unixAt(r.TimeUS())), found
+}

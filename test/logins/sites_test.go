@@ -1,0 +1,163 @@
+// Package logins runs one table of tests on the stores for scs, express-session and Django.
+//
+// Each library has a site with one page. The page runs the steps in its parameters "do", and responds with a [page]:
+//
+//	put NAME VALUE, delete NAME   change a field. The field "user" names the user
+//	renew, logout, save           the library's calls for a new id that keeps the fields, a logout, and an early save
+//	remember                      lets the login last a year
+//	stream                        begins the response, if the library can do that within a handler
+//	wait GATE                     waits for the test
+//	list USER, end USER ID, endall USER, endothers USER
+package logins
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"net"
+	"net/http"
+	"os"
+	"os/exec"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/alexedwards/scs/v2"
+
+	"github.com/baton-cluster/baton/backend"
+	"github.com/baton-cluster/baton/backend/scsstore"
+	"github.com/baton-cluster/baton/test/rig"
+)
+
+// settings reach the other sites as JSON in the variable SITE.
+type settings struct {
+	Addr, Gates           string
+	Nodes                 []string
+	Token, Secret, Prefix string
+	// Idle and Lifetime are the timeouts in seconds. With an idle timeout, each response has the cookie.
+	Idle, Lifetime int
+	IsControl      bool // the site uses its library's own store
+}
+
+type page struct {
+	Fields map[string]string
+	Logins []listedLogin
+}
+
+type listedLogin struct {
+	ID, Device string
+	IsCurrent  bool
+}
+
+// availableLibraries returns the function that starts each library's site.
+func availableLibraries() map[string]func(*testing.T, settings) {
+	libraries := map[string]func(*testing.T, settings){"scs": startSCS}
+	for name, command := range map[string][2]string{
+		"express": {"node", "../../sdk/typescript/test/express-site.js"},
+		"django":  {"../../bin/python-env/bin/python", "../../sdk/python/tests/django_site.py"},
+	} {
+		if _, err := exec.LookPath(command[0]); err != nil {
+			fmt.Printf("SKIPPED: the store for %s: %v\n", name, err)
+			continue
+		}
+		libraries[name] = func(t *testing.T, s settings) { startProgram(t, s, command[0], command[1]) }
+	}
+	return libraries
+}
+
+// startProgram runs a site that ends with its standard input.
+func startProgram(t *testing.T, s settings, program, file string) {
+	text, _ := json.Marshal(s)
+	cmd := exec.Command(program, file)
+	cmd.Env = append(os.Environ(), "SITE="+string(text), "PYTHONPATH=../../sdk/python/src")
+	cmd.Stderr = t.Output()
+	input, err := cmd.StdinPipe()
+	rig.Must(t, err)
+	rig.Must(t, cmd.Start())
+	t.Cleanup(func() {
+		input.Close()
+		rig.Must(t, cmd.Wait())
+	})
+}
+
+type scsSite struct {
+	*scs.SessionManager
+	store *scsstore.Store
+	gates string
+}
+
+func userOf(values map[string]any) string {
+	user, _ := values["user"].(string)
+	return user
+}
+
+func startSCS(t *testing.T, s settings) {
+	site := &scsSite{SessionManager: scs.New(), gates: s.Gates}
+	site.IdleTimeout = time.Duration(s.Idle) * time.Second
+	site.Lifetime = time.Duration(s.Lifetime) * time.Second
+	site.ErrorFunc = func(w http.ResponseWriter, _ *http.Request, err error) { http.Error(w, err.Error(), 500) }
+	server := &http.Server{Handler: site.LoadAndSave(site)}
+	if !s.IsControl {
+		client, err := backend.New(backend.Config{Nodes: s.Nodes, Token: s.Token})
+		rig.Must(t, err)
+		t.Cleanup(client.Close)
+		site.store, err = scsstore.New(
+			site.SessionManager,
+			scsstore.Config{Client: client, Secret: s.Secret, Prefix: s.Prefix, User: userOf},
+		)
+		rig.Must(t, err)
+		server.Handler = site.store.LoadAndSave(site)
+	}
+	listener, err := net.Listen("tcp", s.Addr)
+	rig.Must(t, err)
+	go server.Serve(listener)
+	t.Cleanup(func() { server.Close() })
+}
+
+func (s *scsSite) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	ctx, p := r.Context(), page{Fields: map[string]string{}}
+	for _, step := range r.URL.Query()["do"] {
+		if err := s.run(ctx, w, &p, strings.Split(step, " ")); err != nil {
+			s.ErrorFunc(w, r, err)
+			return
+		}
+	}
+	for _, name := range s.Keys(ctx) {
+		p.Fields[name] = s.GetString(ctx, name)
+	}
+	json.NewEncoder(w).Encode(p)
+}
+
+func (s *scsSite) run(ctx context.Context, w http.ResponseWriter, p *page, step []string) (err error) {
+	switch step[0] {
+	case "put":
+		s.Put(ctx, step[1], step[2])
+	case "delete":
+		s.Remove(ctx, step[1])
+	case "renew":
+		return s.RenewToken(ctx)
+	case "logout":
+		return s.Destroy(ctx)
+	case "save":
+		_, _, err = s.Commit(ctx)
+	case "remember":
+		s.SetDeadline(ctx, time.Now().AddDate(1, 0, 0))
+	case "stream":
+		return http.NewResponseController(w).Flush()
+	case "wait":
+		_, err = http.Head(s.gates + step[1])
+	case "list":
+		logins, err := s.store.List(ctx, step[1])
+		for _, l := range logins {
+			p.Logins = append(p.Logins, listedLogin{l.ID, l.Values["device"].(string), l.IsCurrent})
+		}
+		return err
+	case "end":
+		return s.store.End(ctx, step[1], step[2])
+	case "endall":
+		return s.store.EndAll(ctx, step[1])
+	case "endothers":
+		return s.store.EndOthers(ctx, step[1])
+	}
+	return err
+}

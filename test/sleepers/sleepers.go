@@ -1,0 +1,198 @@
+// Package sleepers is a workload for the simulation and for jepsen-lite: a back end that uses the keys of sessions which
+// sleep, wake, end and are opened again.
+//
+// Each id has one writer, so its states form a sequence. The writer also sends requests again that have had their answers,
+// as a stalled link would, and those must change nothing (R5). Readers at all nodes must each get a state that is no older
+// than one that anybody had seen before, and no newer than the write under way (P4).
+package sleepers
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"math/rand/v2"
+	"net/http"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+const (
+	// Prefix begins the ids of the sessions.
+	Prefix = "sleeper:"
+
+	writesPerID = 30
+	readers     = 2
+	// idLife ends the use of an id long before the cluster forgets its idempotency keys.
+	idLife = 4 * time.Minute
+)
+
+// Request is a request of the HTTP API. Path follows /v1/sessions/, and Key is the idempotency key or empty.
+type Request struct{ Method, Path, Body, Key string }
+
+// Response is a node's response. Status is 0 if there was none.
+type Response struct {
+	Status int
+	Body   string
+	// IsAsleep is set if the response has the header Baton-Leader.
+	IsAsleep bool
+}
+
+func (r Response) isFinal() bool {
+	var body struct{ Retryable bool }
+	_ = json.Unmarshal([]byte(r.Body), &body) // only errors have that field
+	return r.Status != 0 && r.Status != http.StatusRequestTimeout && !body.Retryable
+}
+
+// Load runs the workload. Its functions are required, and are called concurrently.
+type Load struct {
+	// Send makes one attempt at a random node.
+	Send func(context.Context, *rand.Rand, Request) Response
+	// Pause waits for a random time of up to so many times the nodes' setting sleep-after.
+	Pause    func(ctx context.Context, rng *rand.Rand, most float64)
+	Complain func(kind, session, text string)
+
+	// Asleep and Awake count the successful reads.
+	Asleep, Awake, LateCopies atomic.Int64
+}
+
+func (l *Load) String() string {
+	return fmt.Sprintf("sleepers: %d reads asleep, %d awake, %d late copies", l.Asleep.Load(), l.Awake.Load(), l.LateCopies.Load())
+}
+
+// state is what a read of all keys returns. It is zero if there is no session.
+type state struct {
+	Exists bool
+	User   string
+	Keys   struct{ Step, Count int }
+}
+
+// session is the history of one id.
+type session struct {
+	*Load
+	id string
+
+	mu     sync.Mutex
+	states []state
+	seen   int       // the index of the latest state that a finished request has shown
+	sent   []Request // the request that led to each state but the first
+}
+
+// Run uses one id after the other until ctx ends.
+func (l *Load) Run(ctx context.Context, name string, rng *rand.Rand) {
+	for n := 0; ctx.Err() == nil; n++ {
+		s := &session{Load: l, id: fmt.Sprint(Prefix, name, "-", n), states: []state{{}}}
+		ctx, cancel := context.WithTimeout(ctx, idLife)
+		for step := 1; step <= writesPerID && ctx.Err() == nil; step++ {
+			s.runStep(ctx, rng, step)
+		}
+		cancel()
+	}
+}
+
+// runStep makes one write, with reads beside it and after it. Its pause may let the session fall asleep.
+func (s *session) runStep(ctx context.Context, rng *rand.Rand, step int) {
+	var reads sync.WaitGroup
+	for range readers {
+		rng := rand.New(rand.NewPCG(rng.Uint64(), 0))
+		reads.Go(func() {
+			s.read(ctx, rng)
+			s.read(ctx, rng)
+		})
+	}
+	s.write(ctx, rng, step)
+	s.read(ctx, rng)
+	reads.Wait()
+	if rng.IntN(10) == 0 {
+		s.Send(ctx, rng, Request{Method: http.MethodGet, Path: s.id + "/queries/echo"}) // wakes the session
+	}
+	s.Pause(ctx, rng, []float64{0.1, 0.1, 4}[rng.IntN(3)])
+}
+
+// drawWrite returns a new request, with the state and the status to which it must lead.
+func (s *session) drawWrite(rng *rand.Rand, step int, before state) (req Request, after state, status int) {
+	req = Request{Method: http.MethodPost, Path: s.id + "/keys", Key: fmt.Sprint(step)}
+	after, status = before, http.StatusOK
+	after.Exists = true
+	user := []string{"", "ada"}[rng.IntN(2)]
+	switch rng.IntN(8) {
+	case 0:
+		req.Method, req.Path = http.MethodDelete, s.id
+		after, status = state{}, http.StatusNoContent
+	case 1:
+		req.Body = `{"deadline_ms":1}`
+		after = state{}
+	case 2, 3:
+		req.Body = fmt.Sprintf(`{"clear":true,"set":{"step":%d},"user":%q,"ttl_s":"never"}`, step, user)
+		req.Path += "?open"
+		after.User, after.Keys.Step, after.Keys.Count = user, step, 0
+		return req, after, status
+	case 4, 5:
+		req.Body = fmt.Sprintf(`{"set":{"step":%d},"if_user":%q}`, step, user)
+		if after.Keys.Step = step; user != before.User {
+			after, status = before, http.StatusConflict
+		}
+	default:
+		req.Path += "/count/incr"
+		after.Keys.Count++
+	}
+	if !before.Exists {
+		return req, before, http.StatusNotFound
+	}
+	return req, after, status
+}
+
+func (s *session) write(ctx context.Context, rng *rand.Rand, step int) {
+	s.mu.Lock()
+	before := s.states[len(s.states)-1]
+	req, after, status := s.drawWrite(rng, step, before)
+	isLate := step > 1 && rng.IntN(3) == 0
+	if isLate {
+		req, after = s.sent[rng.IntN(len(s.sent))], before
+		s.LateCopies.Add(1)
+	}
+	s.states, s.sent = append(s.states, after), append(s.sent, req)
+	s.mu.Unlock()
+
+	resp := s.Send(ctx, rng, req)
+	for ; !resp.isFinal(); resp = s.Send(ctx, rng, req) {
+		if s.Pause(ctx, rng, 0.1); ctx.Err() != nil {
+			return
+		}
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.seen = len(s.states) - 1
+	if !isLate && resp.Status != status {
+		s.Complain("sleeper", s.id, fmt.Sprintf("got %v in the state %v, want the status %d, after %v", resp, before, status, s.sent))
+	}
+}
+
+func (s *session) read(ctx context.Context, rng *rand.Rand) {
+	s.mu.Lock()
+	oldest := s.seen
+	s.mu.Unlock()
+	var got state
+	switch resp := s.Send(ctx, rng, Request{Method: http.MethodGet, Path: s.id + "/keys"}); {
+	case !resp.isFinal():
+		return
+	case resp.Status == http.StatusNotFound:
+	case resp.Status != http.StatusOK || json.Unmarshal([]byte(resp.Body), &got) != nil:
+		s.Complain("sleeper", s.id, fmt.Sprint("a read got ", resp))
+		return
+	case resp.IsAsleep:
+		got.Exists = true
+		s.Asleep.Add(1)
+	default:
+		got.Exists = true
+		s.Awake.Add(1)
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	i := slices.Index(s.states[oldest:], got)
+	if i < 0 {
+		s.Complain("sleeper", s.id, fmt.Sprintf("a read got %v, want one of %v, after %v", got, s.states[oldest:], s.sent))
+	}
+	s.seen = max(s.seen, oldest+i)
+}

@@ -1,0 +1,85 @@
+package worker
+
+import (
+	"cmp"
+	"context"
+
+	"github.com/baton-cluster/baton/internal/measure/meter"
+	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/internal/wire/kv"
+	"github.com/baton-cluster/baton/store/state"
+	"github.com/baton-cluster/baton/worker/handler"
+	"github.com/baton-cluster/baton/worker/internal/unowned"
+)
+
+// This file gives package unowned the worker's own checks of access and overload, its renewals, metrics and traces.
+
+func (w *Worker) newUnownedServer() *unowned.Server {
+	return unowned.New(unowned.Config{
+		App:            w.app,
+		View:           w.cfg.View,
+		LogTime:        w.cfg.LogTime,
+		CatchUp:        w.router.CatchUpPassively,
+		Propose:        w.proposeAndWait,
+		Admit:          w.admitUnowned,
+		AwaitAnnounced: w.router.AwaitAnnounced,
+		Renew: func(ctx context.Context, sum state.Summary) error {
+			w.renewals.noteUse(sum)
+			return w.renewals.awaitIfOverdue(ctx, sum)
+		},
+	})
+}
+
+func (w *Worker) admitUnowned(req *wire.UnownedReq) *wire.Error {
+	id, call := req.GetSession(), req.GetCall()
+	if err := w.access.checkAPIToken(call.GetCaller().GetTokenHash()); err != nil || !kv.IsWrite(call.GetMethod()) {
+		return err
+	}
+	err := w.shedder.refuse(demand{session: id, method: call.GetMethod(), caller: call.GetCaller().Key(), writes: true})
+	if err != nil {
+		w.renewals.noteUseOf(id) // an overload must not let a session in use expire (P12)
+	}
+	return err
+}
+
+// MayNeedNoOwner reports whether a request is worth sending to ServeUnowned, as far as this node knows.
+func (b Backend) MayNeedNoOwner(req *wire.UnownedReq) bool {
+	sum := b.w.readSummary(req.GetSession())
+	isAwake := sum.ID != "" && !sum.Asleep && !b.w.hasPassed(sum.DeadlineUS)
+	return !isAwake && !b.w.router.HasCachedOwner(req.GetSession()) && b.w.unowned.Accepts(req)
+}
+
+// ServeUnowned serves a back end's request for a sleeping session of this cell; see unowned.Server.Serve.
+func (b Backend) ServeUnowned(ctx context.Context, req *wire.UnownedReq) (*wire.UnownedResp, error) {
+	w, call := b.w, req.GetCall()
+	kind, spanKind := meter.NodeCall, "call"
+	if kv.IsRead(call.GetMethod()) {
+		kind, spanKind = meter.Query, "query"
+	}
+	var span *requestSpan
+	if w.cfg.Tracer != nil && !req.GetClose() {
+		span = w.startSpan(spanKind, b.newRequest(req.GetSession(), call), &handler.Fence{Session: req.GetSession()})
+	}
+	resp, err := w.unowned.Serve(ctx, req)
+	reply := resp.GetReply()
+	if span != nil {
+		span.endQuery(cmp.Or(err, handler.ReplyError(reply)))
+	}
+	switch {
+	case err != nil, reply.GetCode() == wire.Code_OTHER_CELL:
+		return resp, err
+	case reply == nil:
+		w.counters.add(UnownedPassedOn)
+		return resp, nil
+	case !req.GetClose() && !endsOwnership(reply.GetCode()):
+		w.counters.countKeyReply(reply.GetCode(), reply.GetReplayed())
+		size := len(call.GetPayload()) + len(reply.GetPayload())
+		w.cfg.Meter.RecordRun(
+			meter.Run{Session: req.GetSession(), Kind: kind, Method: call.GetMethod(), Known: true, Bytes: size, Code: reply.GetCode()},
+		)
+	}
+	w.used.Store(true)
+	w.counters.add(UnownedServed)
+	resp.Node = w.cfg.ID
+	return resp, nil
+}
