@@ -5,6 +5,7 @@
 //	make test-capacity
 //	go run ./test/capacity -sessions 100000 -large 2
 //	go run ./test/capacity -replies 15m
+//	go run ./test/capacity -logins 1000000
 //
 // It starts nodes by running itself with a command of baton.
 package main
@@ -26,6 +27,7 @@ const timeLimit = 3 * time.Hour
 
 type options struct {
 	sessions, large int
+	logins          int
 	memoryMiB       int
 	dir             string
 	replies         time.Duration
@@ -41,6 +43,7 @@ func main() {
 	flag.IntVar(&o.memoryMiB, "memory", 512, "the limit of each process, in MiB; 0: none")
 	flag.StringVar(&o.dir, "dir", "", "the directory for the nodes' files, which then stay (default: a temporary one)")
 	flag.DurationVar(&o.replies, "replies", 0, "instead, make 500 calls a second with replies of 2 KiB for this long")
+	flag.IntVar(&o.logins, "logins", 0, "instead, store so many logins of 1 KiB, and time a failover, a restart and a drain")
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	ctx, cancel := context.WithTimeout(ctx, timeLimit)
@@ -83,6 +86,9 @@ func run(ctx context.Context, o options) (err error) {
 	}
 	if o.replies > 0 {
 		steps = []step{{"start three nodes", t.startForReplies}, {"call with idempotency keys", t.callSteadily}}
+	}
+	if o.logins > 0 {
+		steps = (&loginTrial{trial: t}).steps()
 	}
 	for _, s := range steps {
 		logf("== %s", s.name)

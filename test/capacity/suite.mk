@@ -7,3 +7,7 @@ test-capacity: ## three nodes of 512 MiB hold 2 million sessions and ten of 100 
 .PHONY: test-replies
 test-replies: ## three nodes of 512 MiB serve 500 calls a second with idempotency keys and replies of 2 KiB; Linux, 15 minutes
 	$(GO) run ./test/capacity -replies 15m
+
+.PHONY: test-million-logins
+test-million-logins: ## three nodes of 512 MiB hold a million logins of 1 KiB, through a failover, a restart and a drain; Linux
+	$(GO) run ./test/capacity -logins 1000000

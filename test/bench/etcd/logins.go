@@ -2,12 +2,17 @@ package main
 
 import (
 	"context"
+	"crypto/sha256"
+	"encoding/hex"
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"strconv"
 	"sync/atomic"
 	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/backend"
@@ -18,6 +23,7 @@ import (
 const (
 	loginBytes    = 1 << 10
 	readsPerWrite = 9
+	loginTTL      = 24 * time.Hour
 )
 
 // loginStore is the session store of a web server. Its operations take the number of a login.
@@ -25,73 +31,91 @@ type loginStore struct {
 	create, read, write func(ctx context.Context, login int) error
 }
 
-func loginID(login int) string { return "login:" + strconv.Itoa(login) }
+// loginID looks like the id that a store derives from a cookie.
+func loginID(login int) string {
+	hash := sha256.Sum256([]byte(strconv.Itoa(login)))
+	return "login:" + hex.EncodeToString(hash[:16])
+}
 
-// compareLogins fills both systems once, and then reads and writes logins at random. It measures that twice, the
-// second time after each login was read. In Baton, the first read after a minute wakes the session and renews its TTL.
+// compareLogins fills both systems once, and then reads and writes logins at random. In the end it adds new logins.
 func compareLogins(ctx context.Context, r *harness.Run, cluster *nodes.Cluster, etcd *etcdSide) error {
-	r.Note("logins: Baton's back end does not encrypt either. Its logins have a TTL, and etcd's keys have no lease.")
+	r.Note("logins: Baton's back end does not encrypt either. Its logins have a TTL; in etcd, only those of logins-new have a lease.")
 	value := nodes.RandomValue(loginBytes)
-	client, err := newBackEnd(ctx, cluster)
-	if err != nil {
+	var token string
+	if err := cluster.WithAdmin(ctx, func(ctx context.Context, a *admin.Client) (err error) {
+		token, _, err = a.CreateAPIToken(ctx, admin.APITokenRequest{Name: "logins"})
+		return err
+	}); err != nil {
 		return err
 	}
-	defer client.Close()
+	all := [][]string{cluster.WebURLs()}
+	one, errOne := batonLogins(token, all, value)
+	eight, errEight := batonLogins(token, slices.Repeat(all, 8), value)
+	balanced, errBalanced := batonLogins(token, slices.Collect(slices.Chunk(all[0], 1)), value)
 	keys, err := etcd.connect(ctx, *conns, 0, value)
-	if err != nil {
+	if err := errors.Join(errOne, errEight, errBalanced, err); err != nil {
 		return err
 	}
 	defer keys.close()
-	for login := range *logins {
-		keys.keys = append(keys.keys, loginID(login))
-	}
-	ours, theirs := batonLogins(client, value), loginStore{create: keys.put, read: keys.get, write: keys.put}
-	sides := []harness.Side{ours.side("baton", r.Options, cluster.Meters()), theirs.side(etcd.name(), r.Options, etcd.meters())}
-	if err := errors.Join(forEachLogin(ctx, ours.create), forEachLogin(ctx, theirs.create)); err != nil {
+	theirs := etcdLogins(keys)
+	if err := errors.Join(forEachLogin(ctx, one.create), forEachLogin(ctx, theirs.write)); err != nil {
 		return err
 	}
-	if err := r.Compare(ctx, opLogins+"-first", sides...); err != nil {
-		return err
-	}
-	if err := errors.Join(forEachLogin(ctx, theirs.read), forEachLogin(ctx, ours.read)); err != nil {
-		return err
-	}
-	return r.Compare(ctx, opLogins, sides...)
-}
-
-func newBackEnd(ctx context.Context, cluster *nodes.Cluster) (*backend.Client, error) {
-	var cfg backend.Config
-	for _, n := range cluster.Nodes {
-		cfg.Nodes = append(cfg.Nodes, "http://"+n.User)
-	}
-	err := cluster.WithAdmin(ctx, func(ctx context.Context, a *admin.Client) (err error) {
-		cfg.Token, _, err = a.CreateAPIToken(ctx, admin.APITokenRequest{Name: "logins"})
-		return err
-	})
-	if err != nil {
-		return nil, err
-	}
-	return backend.New(cfg)
-}
-
-func batonLogins(client *backend.Client, value []byte) (s loginStore) {
-	s.write = func(ctx context.Context, login int) error {
-		return client.Session(loginID(login)).Put(ctx, "login", value)
-	}
-	s.create = func(ctx context.Context, login int) error {
-		if err := client.Session(loginID(login)).Open(ctx, backend.OpenOptions{TTL: 24 * time.Hour}); err != nil {
+	for _, shape := range []struct {
+		name         string
+		ours, theirs harness.Operation
+	}{
+		{"logins", one.use, theirs.use},
+		{"logins-eight-back-ends", eight.use, theirs.use},
+		{"logins-at-random-nodes", balanced.use, theirs.use},
+		{"logins-new", one.addAny, theirs.addAny},
+	} {
+		ours := loginSide("baton", r.Options, shape.ours, cluster.Meters())
+		if err := r.Compare(ctx, shape.name, ours, loginSide(etcd.name(), r.Options, shape.theirs, etcd.meters())); err != nil {
 			return err
 		}
-		return s.write(ctx, login)
+	}
+	return nil
+}
+
+// batonLogins has one back end for each list of URLs, and chooses one at random for each request.
+func batonLogins(token string, backEnds [][]string, value []byte) (s loginStore, err error) {
+	clients := make([]*backend.Client, len(backEnds))
+	for i, urls := range backEnds {
+		if clients[i], err = backend.New(backend.Config{Nodes: urls, Token: token}); err != nil {
+			return s, err
+		}
+	}
+	session := func(login int) backend.Session { return clients[rand.N(len(clients))].Session(loginID(login)) }
+	fields := map[string][]byte{"login": value}
+	s.create = func(ctx context.Context, login int) error {
+		return session(login).Update(ctx, backend.Update{Open: true, Set: fields, TTL: loginTTL})
+	}
+	s.write = func(ctx context.Context, login int) error {
+		return session(login).Update(ctx, backend.Update{Set: fields})
 	}
 	s.read = func(ctx context.Context, login int) error {
-		got, _, err := client.Session(loginID(login)).Get(ctx, "login")
-		if err == nil && len(got) != len(value) {
-			err = fmt.Errorf("a login has %d bytes", len(got))
+		got, err := session(login).GetAll(ctx)
+		if err == nil && len(got.Keys["login"]) != len(value) {
+			err = fmt.Errorf("a login has %d bytes", len(got.Keys["login"]))
 		}
 		return err
 	}
-	return s
+	return s, nil
+}
+
+func etcdLogins(l *etcdLoad) loginStore {
+	for login := range *logins {
+		l.keys = append(l.keys, loginID(login))
+	}
+	return loginStore{read: l.get, write: l.put, create: func(ctx context.Context, login int) error {
+		conn := l.conns[login%len(l.conns)]
+		lease, err := conn.Grant(ctx, int64(loginTTL.Seconds()))
+		if err == nil {
+			_, err = conn.Put(ctx, loginID(login), l.value, clientv3.WithLease(lease.ID))
+		}
+		return err
+	}}
 }
 
 func forEachLogin(ctx context.Context, do func(ctx context.Context, login int) error) error {
@@ -106,12 +130,16 @@ func forEachLogin(ctx context.Context, do func(ctx context.Context, login int) e
 	return err
 }
 
-func (s loginStore) side(name string, o harness.Options, meters []harness.Meter) harness.Side {
-	load := harness.Load{Clients: *clients, Do: func(ctx context.Context, _ int) error {
-		if rand.N(readsPerWrite+1) == 0 {
-			return s.write(ctx, rand.N(*logins))
-		}
-		return s.read(ctx, rand.N(*logins))
-	}}
+func (s loginStore) use(ctx context.Context, _ int) error {
+	if rand.N(readsPerWrite+1) == 0 {
+		return s.write(ctx, rand.N(*logins))
+	}
+	return s.read(ctx, rand.N(*logins))
+}
+
+func (s loginStore) addAny(ctx context.Context, _ int) error { return s.create(ctx, rand.Int()) }
+
+func loginSide(name string, o harness.Options, do harness.Operation, meters []harness.Meter) harness.Side {
+	load := harness.Load{Clients: *clients, Do: do}
 	return harness.Side{Name: name, Turn: func(ctx context.Context) (harness.Figures, error) { return o.Measure(ctx, load, meters...) }}
 }
