@@ -31,7 +31,7 @@ func TestAPI(t *testing.T) {
 		{"pushes", testPushes}, {"gaps", testGaps}, {"lives", testLives}, {"late copies", testLateCopies}, {"user rate", testUserRate},
 		{"logins", testLogins}, {"lists", testLists}, {"open tokens", testOpenTokens}, {"revocations", testRevocations},
 		{"create", testCreate}, {"listeners restart the TTL", testEventStreamRestartsTheTTL},
-		{"listings", testListings}, {"slow queries", testSlowQueries}, {"stop", testStop},
+		{"updates", testUpdates}, {"listings", testListings}, {"slow queries", testSlowQueries}, {"stop", testStop},
 	}
 	passed := 0
 	for _, test := range tests {
@@ -98,6 +98,29 @@ func testCalls(t *testing.T, b client) {
 	if !b.c.hasMetric(0, `baton_refusals_total{code="permission_denied"} 1`) {
 		t.Error("the refusal is not counted")
 	}
+}
+
+func testUpdates(t *testing.T, b client) {
+	b.expect("404 unknown_session", "POST update/keys", `{"set":{"a":1}}`)
+	b.expect("409 condition_failed", "POST update/keys?open", `{"if_user":"eve"}`)
+	b.expect("404 unknown_session", "GET update/keys", "")
+	b.expect("200 null", "POST update/keys?open", `{"set":{"a":"<b>","b":[1, 2],"c":null},"user":"eve","ttl_s":"never"}`)
+	b.at(1).expect("200 null", "POST update/keys", `{"delete":["b"],"if_user":"eve","deadline_ms":32503680000000}`)
+	for _, body := range []string{`{"if_user":null}`, `{"ttl_s":0}`, `{"ttl_s":1.5}`, `{"deadline_ms":1800000000000000}`, `{"put":{}}`} {
+		b.expect("400 bad_request", "POST update/keys", body)
+	}
+	b.expect("400 bad_key", "POST update/keys", `{"delete":["baton.app/state"]}`)
+	const want = `{"keys":{"a":"<b>","c":null},"user":"eve","ttl_s":"never","deadline_ms":32503680000000,`
+	if r := b.at(2).expect("200", "GET update/keys?peek", ""); !strings.HasPrefix(r.body, want) || r.header.Get("Baton-Leader") == "" {
+		t.Errorf("got %s with the header %v", r.body, r.header)
+	}
+
+	var opened struct{ Ticket string }
+	rig.Must(t, json.Unmarshal([]byte(b.expect("201", "PUT ticketed", "").body), &opened))
+	page := b.with("Authorization", "Bearer "+opened.Ticket).with("Baton-Credentials", "eve")
+	page.expect("200 null", "PUT ticketed/keys/a", "1")
+	page.expect("403 permission_denied", "GET ticketed/keys", "")
+	page.expect("403 permission_denied", "POST ticketed/keys", `{"user":"ada"}`)
 }
 
 func testKeys(_ *testing.T, b client) {
