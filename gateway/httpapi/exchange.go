@@ -299,7 +299,7 @@ func (x *exchange) isRaw() bool {
 }
 
 func (x *exchange) checkBody() error {
-	if x.isRaw() {
+	if x.isRaw() || x.route.label == labelBatch {
 		return nil
 	}
 	return checkJSON(x.body)
