@@ -113,6 +113,40 @@ func (c userClosing) run(ctx context.Context, con *console, a *admin.Client, tim
 		err := fmt.Errorf("%q has opened %d sessions: add --yes to delete them, with what others have stored there", c.identity, len(ids))
 		return usageError{err, "baton session close"}
 	}
+	if err := closeSessions(ctx, a, timeout, ids); err != nil {
+		return err
+	}
+	if err := c.closeRenewedLogins(ctx, a, timeout); err != nil {
+		return err
+	}
+	con.print(
+		map[string]int{"closed": len(ids), "kept": sponsored + written},
+		func(w io.Writer) { fmt.Fprintf(w, "closed %d\n", len(ids)) },
+	)
+	return nil
+}
+
+// closeRenewedLogins closes the logins that have got a new id since they were listed.
+func (c userClosing) closeRenewedLogins(ctx context.Context, a *admin.Client, timeout time.Duration) error {
+	const roundsMax = 20
+	for range roundsMax {
+		var ids []string
+		for s, err := range eachSession(ctx, a, timeout, admin.SessionFilter{Identity: c.identity}) {
+			if err != nil {
+				return err
+			}
+			if s.User == c.identity {
+				ids = append(ids, s.ID)
+			}
+		}
+		if err := closeSessions(ctx, a, timeout, ids); err != nil || len(ids) == 0 {
+			return err
+		}
+	}
+	return fmt.Errorf("%q keeps logging in: lock the account, and try again", c.identity)
+}
+
+func closeSessions(ctx context.Context, a *admin.Client, timeout time.Duration, ids []string) error {
 	closes, ctx := errgroup.WithContext(ctx)
 	closes.SetLimit(closesAtOnce)
 	for _, id := range ids {
@@ -127,12 +161,5 @@ func (c userClosing) run(ctx context.Context, con *console, a *admin.Client, tim
 			return err
 		})
 	}
-	if err := closes.Wait(); err != nil {
-		return err
-	}
-	con.print(
-		map[string]int{"closed": len(ids), "kept": sponsored + written},
-		func(w io.Writer) { fmt.Fprintf(w, "closed %d\n", len(ids)) },
-	)
-	return nil
+	return closes.Wait()
 }

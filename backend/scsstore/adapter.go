@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/baton-cluster/baton"
@@ -24,7 +25,8 @@ type request struct {
 	// isDeleted is set if scs has deleted the login during that time. It does so both for a logout and for a new token, so the
 	// store acts only when the response begins.
 	isDeleted bool
-	hasEnded  bool // the last commit has met errNoCookie
+	hasEnded  bool        // the last commit has met errNoCookie
+	hasFailed atomic.Bool // the last commit has failed
 }
 
 type requestKey struct{ store *Store }
@@ -93,8 +95,9 @@ func (a adapter) CommitCtx(ctx context.Context, token string, data []byte, _ tim
 			r.values = values
 		}
 		if r.hasEnded = errors.Is(err, errNoCookie); r.hasEnded {
-			return nil
+			err = nil
 		}
+		r.hasFailed.Store(err != nil)
 		return err
 	})
 }

@@ -88,6 +88,8 @@ func (l *login) change(ctx context.Context, next backend.Contents) (err error) {
 		_, _, err = l.client.Session(l.id).Get(ctx, fieldPrefix)
 	}
 	switch {
+	case err != nil && !isOutdated(err) && l.isLogout(next): // a full cluster stores no fields, but still deletes
+		return cmp.Or(l.end(ctx, l.id), errNoCookie)
 	case !isOutdated(err):
 		return err
 	case hasChanges && !l.isLogout(next):

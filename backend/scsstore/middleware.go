@@ -1,8 +1,10 @@
 package scsstore
 
 import (
+	"bufio"
 	"context"
 	"maps"
+	"net"
 	"net/http"
 	"time"
 
@@ -31,7 +33,7 @@ func (s *Store) LoadAndSave(next http.Handler) http.Handler {
 			return
 		}
 		state.isLoaded, state.isHandling = true, true
-		out := &response{ResponseWriter: w, store: s, request: r.WithContext(ctx), outerHeader: w.Header().Clone()}
+		out := &response{ResponseWriter: w, store: s, state: state, request: r.WithContext(ctx), outerHeader: w.Header().Clone()}
 		defer s.finishDeletion(ctx) // if the handler panics
 		next.ServeHTTP(out, out.request)
 		_ = out.begin() // ErrorFunc has had the error
@@ -73,6 +75,7 @@ func (s *Store) finishDeletion(ctx context.Context) error {
 type response struct {
 	http.ResponseWriter
 	store       *Store
+	state       *request
 	request     *http.Request
 	outerHeader http.Header // without what the handler has set
 	hasBegun    bool
@@ -93,6 +96,9 @@ func (w *response) begin() error {
 }
 
 func (w *response) WriteHeader(status int) {
+	if status >= http.StatusBadRequest && w.state.hasFailed.Load() { // the handler reports the failure of its own Commit
+		w.hasBegun = true
+	}
 	isInterim := status < http.StatusOK && status != http.StatusSwitchingProtocols
 	if isInterim || w.begin() == nil {
 		w.ResponseWriter.WriteHeader(status)
@@ -106,12 +112,19 @@ func (w *response) Write(b []byte) (int, error) {
 	return w.ResponseWriter.Write(b)
 }
 
-// FlushError and Unwrap serve http.ResponseController.
+// FlushError, Hijack and Unwrap serve http.ResponseController.
 func (w *response) FlushError() error {
 	if err := w.begin(); err != nil {
 		return err
 	}
 	return http.NewResponseController(w.ResponseWriter).Flush()
+}
+
+func (w *response) Hijack() (net.Conn, *bufio.ReadWriter, error) {
+	if err := w.begin(); err != nil {
+		return nil, nil, err
+	}
+	return http.NewResponseController(w.ResponseWriter).Hijack()
 }
 
 func (w *response) Unwrap() http.ResponseWriter { return w.ResponseWriter }

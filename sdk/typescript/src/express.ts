@@ -4,7 +4,7 @@ import type { Request, RequestHandler, Response } from 'express'
 import session, { type SessionData, type SessionOptions } from 'express-session'
 import { type BackEnd, backEnd, type Contents } from './backend.js'
 import { holdResponse } from './express/held-response.js'
-import { fieldPrefix, Login, read } from './express/login.js'
+import { fieldPrefix, Login, LoginEndedError, read } from './express/login.js'
 
 export { LoginEndedError } from './express/login.js'
 
@@ -46,7 +46,7 @@ export class LoginStore extends session.Store {
   readonly #options: LoginStoreOptions
   readonly #client: BackEnd
   readonly #prefix: string
-  /** By request, and by each result of `get`. */
+  /** By request, and by each result of `get`. A session object keeps its own after a `reload`. */
   readonly #logins = new WeakMap<object, Login>()
 
   /** Throws a TypeError if an option is invalid. */
@@ -119,8 +119,9 @@ export class LoginStore extends session.Store {
   }
 
   override createSession(req: Request, data: SessionData): session.Session & SessionData {
-    this.#logins.set(req, this.#loginOf(data))
-    return super.createSession(req, data)
+    const created = super.createSession(req, data)
+    this.#logins.set(req, this.#loginOf(data)).set(created, this.#loginOf(data))
+    return created
   }
 
   override set(sid: string, data: SessionData, callback?: Callback): void {
@@ -128,6 +129,8 @@ export class LoginStore extends session.Store {
       const { req } = data as { req?: Request }
       const login = this.#logins.get(data) ?? (req && this.#loginOf(req))
       if (!login) throw new TypeError('pass set the object that get has returned: a copy could undo a logout')
+      if (req && req.sessionID !== sid) throw new LoginEndedError()
+      this.#logins.set(data, login)
       await login.save(this.#idOf(sid), this.#encode(login, sid, data))
     })
   }
@@ -149,6 +152,7 @@ export class LoginStore extends session.Store {
       const login = this.#loginOf(req)
       const id = this.#idOf(req.sessionID)
       if (!req.session) return login.id && (id !== login.id || options.unset === 'destroy') ? login.end().then(dropCookie) : undefined
+      if (login.hasFailed && res.statusCode >= 400) return void dropCookie() // the response reports that failure
       const next = this.#encode(login, req.sessionID, req.session)
       const isUninitialized = !login.id && req.sessionID === firstSID && Object.keys(next.keys).length === 1
       if (isUninitialized && options.saveUninitialized === false) return
@@ -209,7 +213,7 @@ function decode({ keys }: Contents): SessionData {
 }
 
 function nameOf(user: unknown): string {
-  if (!['string', 'number'].includes(typeof (user ?? ''))) throw new TypeError('a user is a string or a number, such as an id')
+  if (!['string', 'number'].includes(typeof (user ?? ''))) throw new TypeError('a user is a string or a number, such as session.user?.id?.toString()')
   return String(user ?? '')
 }
 

@@ -1,5 +1,7 @@
 // The site of test/logins, which describes its steps and its settings.
+import { Readable } from 'node:stream'
 import { promisify } from 'node:util'
+import compression from 'compression'
 import express from 'express'
 import session from 'express-session'
 import { backEnd } from '../dist/backend.js'
@@ -36,6 +38,7 @@ const steps = {
 }
 
 express()
+  .use(compression({ filter: () => true }))
   .use(site.IsControl ? session(options) : store.middleware(options))
   .get('/', async (req, res) => {
     for (const step of [req.query.do ?? []].flat()) {
@@ -43,7 +46,9 @@ express()
       await steps[name](req, ...args)
     }
     const { cookie, ...fields } = req.session ?? {}
-    res.end(JSON.stringify({ fields, logins: req.logins }))
+    const body = JSON.stringify({ fields, logins: req.logins })
+    if (req.query.do) res.end(body)
+    else Readable.from([body, ' ', ' '.repeat(100_000), ' ']).pipe(res)
   })
   .use((error, _req, res, _next) => res.status(500).end(String(error)))
   .listen(site.Addr.split(':')[1], '127.0.0.1')

@@ -1,8 +1,15 @@
 // express-session sends the status and the cookie before it saves, so a response must be held back to report a failure.
 import type { OutgoingHttpHeaders, ServerResponse } from 'node:http'
 
-const methods = ['writeHead', 'flushHeaders', 'write', 'end'] as const
+/** The middleware compression adds `flush`. */
+const methods = ['writeHead', 'flushHeaders', 'write', 'flush', 'end'] as const
 type Method = (typeof methods)[number]
+
+/**
+ * How much is held before a writer is asked to wait. The middleware compression reports 'drain' only after so much, so
+ * a writer that paused earlier would wait for ever.
+ */
+const heldBytesMax = 64 << 10
 
 /**
  * Calls `save` before the headers of a response leave, and again before its end. If `save` returns a promise, the
@@ -10,9 +17,10 @@ type Method = (typeof methods)[number]
  * connection is broken too.
  */
 export function holdResponse(res: ServerResponse, save: () => Promise<unknown> | undefined, fail: (error: unknown) => void): void {
-  const originals = new Map(methods.map(name => [name, res[name] as (...args: unknown[]) => unknown]))
+  const originals = new Map(methods.map(name => [name, Reflect.get(res, name) as (...args: unknown[]) => unknown]))
   const outerHeaders = res.getHeaders()
   let held: [Method, unknown[]][] | undefined
+  let heldBytes = 0
   let isInOriginal = false
 
   function send(name: Method, args: unknown[]): unknown {
@@ -23,7 +31,9 @@ export function holdResponse(res: ServerResponse, save: () => Promise<unknown> |
     }
     if (!held) return sendNow(name, args)
     held.push([name, args])
-    return name === 'write' ? false : res
+    if (name !== 'write') return res
+    heldBytes += Buffer.byteLength(args[0] as string)
+    return heldBytes < heldBytesMax
   }
 
   function trySave(): Promise<unknown> | undefined {
@@ -56,17 +66,17 @@ export function holdResponse(res: ServerResponse, save: () => Promise<unknown> |
     resetHead(res, status, headers) // a handler that responds twice must not change its first response
     sendNow(...calls[0]!)
     for (const [name, args] of calls.slice(1)) if (name !== 'writeHead') send(name, args)
-    if (calls.some(([name]) => name === 'write')) res.emit('drain')
+    if (heldBytes >= heldBytesMax) res.emit('drain')
   }
 
   function abort(error: unknown): void {
     res.on('error', () => {}) // the handler may write after the end of the error's response
-    if (res.headersSent) res.destroy()
+    if (res.headersSent || res.hasHeader('content-encoding')) res.destroy() // a compressor takes no second body
     resetHead(res, 500, outerHeaders)
     fail(error)
   }
 
-  for (const name of methods) Object.assign(res, { [name]: (...args: unknown[]) => send(name, args) })
+  for (const name of methods) if (name in res) Object.assign(res, { [name]: (...args: unknown[]) => send(name, args) })
 }
 
 function resetHead(res: ServerResponse, status: number, headers: OutgoingHttpHeaders): void {

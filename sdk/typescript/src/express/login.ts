@@ -41,6 +41,8 @@ function isOutdated(error: unknown): boolean {
 /** What one request knows of its login. */
 export class Login {
   hasWritten = false
+  /** Is set if the last save has failed. */
+  hasFailed = false
   /** Is set if the login has turned out to be over, although the request has lost nothing. */
   hasEnded = false
   #lastSave: Promise<unknown> = Promise.resolve()
@@ -61,12 +63,14 @@ export class Login {
   save(id: string, next: Contents): Promise<void> {
     const run = async () => {
       if (!this.differsFrom(id, next)) return
+      this.hasFailed = true
       if (!this.id) await this.#create(id, next)
       else if (id === this.id) await this.#change(next)
       else await this.#renew(id, next)
       this.id = id
       this.known = next
       this.hasWritten = true
+      this.hasFailed = false
     }
     return (this.#lastSave = this.#lastSave.then(run, run))
   }
@@ -109,9 +113,10 @@ export class Login {
   }
 
   async #change(next: Contents): Promise<void> {
-    if (await this.#tryUpdate(this.#changesTo(next))) return
-    if (!this.#isLogout(next)) throw new LoginEndedError()
-    this.hasEnded = true
+    const updating = this.#tryUpdate(this.#changesTo(next))
+    // A full cluster stores no fields, but still deletes.
+    if (this.#isLogout(next)) this.hasEnded = !(await updating.catch(() => this.end()))
+    else if (!(await updating)) throw new LoginEndedError()
   }
 
   /**

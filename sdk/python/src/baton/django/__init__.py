@@ -41,8 +41,9 @@ class SessionStore(SessionBase):  # type: ignore[misc]
         super().__init__(session_key)
         self._options = load_options()
         self._login = Login(self._options.client)
-        #: The middleware has yet to save the session.
+        #: The middleware has yet to save the session, or has begun to.
         self._is_handling = False
+        self._is_responding = False
         #: Another request has ended the login, and may have given the browser a newer cookie.
         self._is_outdated = False
 
@@ -60,18 +61,20 @@ class SessionStore(SessionBase):  # type: ignore[misc]
         return read(self._options.client, self._options.id_of(session_key or ""), peek=True) is not None
 
     def create(self) -> None:
-        self._login = Login(self._options.client)
+        if not self._login.known.user or self.exists(self.session_key):  # otherwise the copy would undo a logout
+            self._login = Login(self._options.client)
         self._choose_key()
         self._store(self._get_session(no_load=True))
 
     def save(self, must_create: bool = False) -> None:
         data = self._get_session(no_load=must_create)
+        if self._is_responding and self._is_outdated and not data:  # SESSION_SAVE_EVERY_REQUEST would replace the cookie
+            return
         if self.session_key is None:
             self._choose_key()
         elif must_create:
             if self.exists(self.session_key):
                 raise CreateError
-            self._login = Login(self._options.client)
         elif not self._knows_stored_login():
             raise UpdateError("the login has ended")
         self._store(data)
@@ -141,11 +144,11 @@ class SessionMiddleware(middleware.SessionMiddleware):  # type: ignore[misc]
         request.session._is_handling = True
 
     def process_response(self, request: Any, response: Any) -> Any:
+        request.session._is_handling = False
+        request.session._is_responding = True
         response = super().process_response(request, response)
-        if isinstance(session := getattr(request, "session", None), SessionStore):
-            session._is_handling = False
-            if session._is_outdated:
-                response.cookies.pop(settings.SESSION_COOKIE_NAME, None)
+        if getattr(request.session, "_is_outdated", False):
+            response.cookies.pop(settings.SESSION_COOKIE_NAME, None)
         return response
 
 

@@ -7,7 +7,7 @@ from typing import Any
 
 from django.contrib.sessions.backends.base import UpdateError  # type: ignore[import-untyped]
 
-from baton import BackEnd, ConditionFailedError, Contents, UnknownSessionError
+from baton import BackEnd, BatonError, ConditionFailedError, Contents, UnknownSessionError
 
 # How often a login is copied to its new id at most, while other requests go on changing it.
 _RENEWALS_MAX = 8
@@ -85,11 +85,18 @@ class Login:
                 return True
         if not any(changes.values()):  # the cookie is about to be sent again
             return read(self._client, self.id, peek=False) is not None
-        if self._try_update(**changes):
-            return True
         if self._is_logout(next):
+            return self._log_out(changes)
+        if not self._try_update(**changes):
+            raise UpdateError(_ENDED)
+        return True
+
+    def _log_out(self, changes: dict[str, Any]) -> bool:
+        try:
+            return self._try_update(**changes)
+        except BatonError:  # a full cluster stores no fields, but still deletes
+            self._client.session(self.id).destroy()
             return False
-        raise UpdateError(_ENDED)
 
     def _read_version_if_unchanged(self) -> str:
         """Returns the version of what this request has stored, or "" if the session has other keys by now."""
