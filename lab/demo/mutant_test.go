@@ -80,7 +80,13 @@ func TestDemoFindsMutants(t *testing.T) {
 	if os.Getenv(mutants.EnvRun) == "" || raceDetector {
 		t.Skip("builds and runs clusters for minutes: make mutants-jepsen")
 	}
-	for name, circumstance := range map[string][]mutants.Edit{"dedup": mutants.LostAnswers, "stale-owner": mutants.LateNews} {
+	for name, tt := range map[string]struct {
+		circumstance []mutants.Edit
+		complaints   func(Result) int
+	}{
+		"dedup":       {mutants.LostAnswers, func(d Result) int { return d.Duplicated }},
+		"stale-owner": {mutants.LateNews, func(d Result) int { return d.DoubleOwned }},
+	} {
 		t.Run(name, func(t *testing.T) {
 			m, ok := mutants.Find(name)
 			if !ok {
@@ -89,11 +95,10 @@ func TestDemoFindsMutants(t *testing.T) {
 			if !m.IsSelected() || mutants.AreSwitchedOff() {
 				t.Skip("the mutant is not selected")
 			}
-			// Refused: a client got the answer that another had displaced it.
-			if d := runDemo(t, buildWith(t, m.In(circumstance))); d.Lost+d.Duplicated+d.DoubleOwned+d.StaleReads+d.Refused == 0 {
+			if d := runDemo(t, buildWith(t, m.In(tt.circumstance))); tt.complaints(d) == 0 {
 				t.Errorf("the demo did not find %s", name)
 			}
-			if d := runDemo(t, buildWith(t, mutants.Mutant{Name: "sound"}.In(circumstance))); !d.OK {
+			if d := runDemo(t, buildWith(t, mutants.Mutant{Name: "sound"}.In(tt.circumstance))); !d.OK {
 				t.Errorf("where %s is tried, the product does not pass", name)
 			}
 		})

@@ -27,7 +27,7 @@ async function compare(sdk, actions, baton) {
   for (const action of actions) {
     const [asked, askedPlain, repeats] = [baton.player.modelRequests, plain.player.modelRequests, baton.repeats]
     await Promise.all([plain.take(action), baton.take(action)])
-    assert.deepEqual(comparable(baton.chat.messages), comparable(plain.chat.messages))
+    assert.deepEqual(comparable(baton.chat.messages), comparable(plain.chat.messages), 'the messages differ')
     const extra = baton.player.modelRequests - asked - (plain.player.modelRequests - askedPlain)
     assert.ok(extra <= baton.repeats - repeats, `the model was asked ${extra} times more than without Baton`)
   }
@@ -129,7 +129,7 @@ test('a conversation fails if', { skip: !BATON_FAULT }, async t => {
       let reports = []
       for (let seed = 1; reports.length === 0 && seed < 48; seed += 4) {
         const all = await runAll(sdk, seedsFrom(seed, 4), { length: 4, patienceMs: 20_000, endsEarly: true })
-        reports = all.reports.filter(report => !/timed out[^]*; (streaming|submitted) /.test(report)) // the machine may be slow
+        reports = all.reports.filter(report => faults[name].at(-1).test(report))
       }
       assert.notEqual(reports.length, 0)
       t.diagnostic(reports[0].replace(/\s+/g, ' ').slice(0, 200))

@@ -274,8 +274,9 @@ test('a history fails if', { skip: !BATON_MUTANTS, concurrency: 3 }, t =>
           `data:text/javascript;base64,${Buffer.from(`${sourceWith(name)}\n//# sourceURL=faulty-client.js`).toString('base64')}`
         )
         const reports = await runHistories(faulty.connect, range(1, 8), { patienceMs: 8000 })
-        assert.notEqual(reports.length, 0)
-        t.diagnostic(`${reports.length} of 8; ${reports[0].split('\n')[0].slice(0, 200)}`)
+        const expected = reports.filter(report => faults[name].at(-1).test(report))
+        assert.notEqual(expected.length, 0, `no history has the expected complaint:\n${reports.join('\n')}`)
+        t.diagnostic(`${expected.length} of 8; ${expected[0].split('\n')[0].slice(0, 200)}`)
       }),
     ),
   ),

@@ -48,9 +48,10 @@ test('a script fails if', { skip: !BATON_MUTANTS, concurrency: 2 }, t =>
         const output = await new Promise(resolve =>
           execFile(process.execPath, ['test/yjs-scripts.test.js'], { cwd, env }, (_, stdout) => resolve(stdout)),
         )
-        const [failure] =
-          /BATON_SEED=\d+ fails in step \d+/.exec(output) ??
+        const [report, failure] =
+          /(BATON_SEED=\d+ fails in step \d+)[^]*?\n\s+at /.exec(output) ??
           assert.fail(`no script has noticed it:\n${output.slice(-1000)}`)
+        assert.match(report, faults[name].at(-1))
         t.diagnostic(failure)
       }),
     ),

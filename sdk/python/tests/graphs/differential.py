@@ -204,7 +204,7 @@ class Baton:
     async def _maintain(self):
         error = self.error
         await self._run()
-        assert self.error is None, self.error
+        assert self.error is None, f"an edit or a pruning has failed: {self.error}"
         self.error = error
 
     async def _run(self):

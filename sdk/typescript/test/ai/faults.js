@@ -1,19 +1,36 @@
-// Each entry takes one fix out of dist/ai: a file, a text that it has once, and what replaces that text.
+// Each entry takes one fix out of dist/ai: a file, a text that it has once, what replaces that text,
+// and the complaint that the test must then make.
 import assert from 'node:assert/strict'
 import { cpSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { fileURLToPath, pathToFileURL } from 'node:url'
 
 export const faults = {
-  'a key is the id of its call': ['task/step-calls.js', 'this.#chooseKey(chunk)', 'given'],
+  'a key is the id of its call': ['task/step-calls.js', 'this.#chooseKey(chunk)', 'given', /have one key/],
   'a key differs in each attempt': [
     'task/answer.js',
     'key: keyOf(this.entry.id,',
     'key: Math.random() + keyOf(this.entry.id,',
+    /under several keys/,
   ],
-  'an interrupted step stays': ['task/answer.js', "to === undefined ? [] : [{ type: 'reset-step', to }]", '[]'],
-  "the result of a provider's tool is taken back": ['task/resume.js', 'if (step.some(isOutput))', 'if (false)'],
-  'onEnd gets results without their calls': ['task/prompt.js', "part.type === 'start'", 'false'],
-  'half an answer counts as whole': ['task/pass.js', "chunk.finishReason === 'interrupted'", 'false'],
+  'an interrupted step stays': [
+    'task/answer.js',
+    "to === undefined ? [] : [{ type: 'reset-step', to }]",
+    '[]',
+    /the messages differ/,
+  ],
+  "the result of a provider's tool is taken back": [
+    'task/resume.js',
+    'if (step.some(isOutput))',
+    'if (false)',
+    /under several keys/,
+  ],
+  'onEnd gets results without their calls': ['task/prompt.js', "part.type === 'start'", 'false', /the messages differ/],
+  'half an answer counts as whole': [
+    'task/pass.js',
+    "chunk.finishReason === 'interrupted'",
+    'false',
+    /the messages differ/,
+  ],
 }
 
 const dist = fileURLToPath(new URL('../../dist', import.meta.url))

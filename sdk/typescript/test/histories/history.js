@@ -435,7 +435,7 @@ export class History {
     this.#noteHidden()
     if (this.#random() < 0.5) void this.client.logOut()
     await this.#logIn()
-    assert.equal(await query, 'logged_out')
+    assert.equal(await query, 'logged_out', 'a query has outlasted the logout')
     await assert.rejects(session.call('say', 0), { code: 'logged_out' })
     await this.backEnd.call('whisper', { user, n: 'for the former user' })
     for (const loop of wishes.loops) await this.#eventually('the end of a loop', () => loop.end, 'logged_out')

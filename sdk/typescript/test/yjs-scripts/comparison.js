@@ -137,7 +137,8 @@ class Comparison {
     const actual = () => ({ contents: this.#mapPages(({ doc }) => contentOf(doc)), states: this.#states(refusedUser) })
     const isDone = () =>
       isDeepStrictEqual(this.#states(refusedUser), expected.states) && isDeepStrictEqual(actual(), expected)
-    if (!(await this.baton.run(patienceMs, isDone))) assert.deepEqual(abridge(actual()), abridge(expected))
+    if (!(await this.baton.run(patienceMs, isDone)))
+      assert.deepEqual(abridge(actual()), abridge(expected), 'the pages differ')
     for (const { errors } of this.baton.pages.values())
       assert.deepEqual(
         errors.filter(error => !expectedErrors.includes(error)),
@@ -166,7 +167,7 @@ class Comparison {
     const versionIn = ({ pages }, snapshot) =>
       abridge(contentOf(Y.createDocFromSnapshot(pages.get('ada').doc, snapshot)))
     for (const [actual, expected] of this.#versions)
-      assert.deepEqual(versionIn(baton, actual), versionIn(plain, expected))
+      assert.deepEqual(versionIn(baton, actual), versionIn(plain, expected), 'an old version differs')
     this.#checkErased(
       [...(await session.items('yPieces')), ...(await session.items('yTail'))].map(item => Buffer.from(item.value)),
       'the storage',
@@ -186,7 +187,8 @@ class Comparison {
     const { session } = this.baton,
       { fields, ...expected } = contentOf(this.plain.hub)
     const stored = await session.query('content')
-    if (!isDeepStrictEqual(stored, expected)) assert.deepEqual(abridge(stored), abridge(expected))
+    if (!isDeepStrictEqual(stored, expected))
+      assert.deepEqual(abridge(stored), abridge(expected), 'the stored content differs')
     if (session.state.yBlobs.reduce((sum, blob) => sum + blob.bytes, 0) > 512 << 10) return
     const { pieces, tail } = await session.query('yjs.read')
     this.#checkErased(

@@ -1,5 +1,6 @@
 // These faults have lost data, or have stored it twice. Each entry takes one fix out of dist/yjs:
-// a file, a text that it has once, and what replaces that text.
+// a file, a text that it has once, what replaces that text,
+// and the complaint that the test must then make.
 import assert from 'node:assert/strict'
 import { cpSync, mkdtempSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -9,12 +10,22 @@ import { fileURLToPath } from 'node:url'
 const sdk = fileURLToPath(new URL('../..', import.meta.url))
 
 export const faults = {
-  'a failed edit stays in the memory': ['edits', 'replica.rollBack();', ';'],
-  "handlers get the document's own values": ['values', 'values.copyOf(Reflect.get(arr, key))', 'Reflect.get(arr, key)'],
-  'a rollback forgets the folded updates': ['storage', 'replica.blobs.push(merged);', ''],
-  'an undone paste is sent again': ['encoding', 'omitsDeleted ? collect(run) : run', 'run'],
-  'a compaction removes old versions': ['replica', 'gc: !keepsDeleted', 'gc: true'],
-  'an edit in a subdocument is reported as saved': ['provider', ' && this.#subdocs.areSaved', ''],
+  'a failed edit stays in the memory': ['edits', 'replica.rollBack();', ';', /the stored content differs/],
+  "handlers get the document's own values": [
+    'values',
+    'values.copyOf(Reflect.get(arr, key))',
+    'Reflect.get(arr, key)',
+    /spoiled/,
+  ],
+  'a rollback forgets the folded updates': ['storage', 'replica.blobs.push(merged);', '', /the stored content differs/],
+  'an undone paste is sent again': ['encoding', 'omitsDeleted ? collect(run) : run', 'run', /the pages differ/],
+  'a compaction removes old versions': ['replica', 'gc: !keepsDeleted', 'gc: true', /an old version differs/],
+  'an edit in a subdocument is reported as saved': [
+    'provider',
+    ' && this.#subdocs.areSaved',
+    '',
+    /subdocument is reported as saved/,
+  ],
 }
 
 /** Returns the path of a file of dist/yjs, relative to the SDK, and its source with a fault. */
