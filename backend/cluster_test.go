@@ -270,7 +270,8 @@ func (f *fixture) testUpdates(t *testing.T, s backend.Session) {
 	check := func(want backend.Contents) (version string) {
 		t.Helper()
 		got, err := s.GetAll(ctx)
-		if want.Version = got.Version; err != nil || !reflect.DeepEqual(got, want) {
+		want.Version = got.Version
+		if err != nil || !reflect.DeepEqual(got, want) {
 			t.Fatalf("got %+v, %v; want %+v", got, err, want)
 		}
 		return got.Version

@@ -55,7 +55,8 @@ func (r *run) queueExpiries(now time.Duration, nowUS uint64, s *state.Reader) {
 		k.expiring = false
 		hasMore := len(past) >= limit && removed > 0
 		r.scanSoon = r.scanSoon || hasMore
-		if ended := r.cfg.Clock.Now(); hasMore && isPaced {
+		if hasMore && isPaced {
+			ended := r.cfg.Clock.Now()
 			k.expireAt = ended + min(ended-now, r.cfg.ScanEvery)
 		}
 	})

@@ -437,6 +437,7 @@ func TestEveryEffectOfAWriteIsKnown(t *testing.T) {
 		"no_room",
 		"shared_values",
 		"ttl_us",
+		"attributes",
 		"user", // like by_opener, it says who pays, and has no effect of its own
 		"by_opener",
 	}

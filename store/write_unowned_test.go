@@ -46,6 +46,7 @@ func TestRefusedUnownedWriteOpensNothing(t *testing.T) {
 	h.refuse(wire.Code_BUDGET_EXCEEDED, h.unownedCmd(nil, put("a", string(make([]byte, wire.SessionBytesFixed)))))
 	h.ok(h.unownedCmd(nil, put("a", "1")))
 	h.useUpBudget(0)
+	h.refuse(wire.Code_BUDGET_EXCEEDED, h.unownedCmd(&wire.SessionAttributes{User: "ada", TtlUs: second}, del("a")))
 	h.ok(h.unownedCmd(nil, del("a")))
 }
 

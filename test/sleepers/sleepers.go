@@ -130,7 +130,8 @@ func (s *session) drawWrite(rng *rand.Rand, step int, before state) (req Request
 		return req, after, status
 	case 4, 5:
 		req.Body = fmt.Sprintf(`{"set":{"step":%d},"if_user":%q}`, step, user)
-		if after.Keys.Step = step; user != before.User {
+		after.Keys.Step = step
+		if user != before.User {
 			after, status = before, http.StatusConflict
 		}
 	default:
@@ -157,7 +158,8 @@ func (s *session) write(ctx context.Context, rng *rand.Rand, step int) {
 
 	resp := s.Send(ctx, rng, req)
 	for ; !resp.isFinal(); resp = s.Send(ctx, rng, req) {
-		if s.Pause(ctx, rng, 0.1); ctx.Err() != nil {
+		s.Pause(ctx, rng, 0.1)
+		if ctx.Err() != nil {
 			return
 		}
 	}

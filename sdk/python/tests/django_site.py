@@ -58,14 +58,19 @@ def serve(request):
             case "wait", gate:
                 build_opener(ProxyHandler({})).open(site["Gates"] + gate).close()
             case "list", user:
-                logins = [{"id": id, "device": data["device"], "isCurrent": is_current} for id, data, is_current in list_logins(user, session)]
+                logins = [
+                    {"id": id, "device": data["device"], "isCurrent": is_current}
+                    for id, data, is_current in list_logins(user, session)
+                ]
             case "end", user, id:
                 end_login(user, id)
             case "endall", user:
                 end_logins(user)
             case "endothers", user:
                 end_logins(user, keep=session)
-    return JsonResponse({"fields": {name: value for name, value in session.items() if name != "_session_expiry"}, "logins": logins})
+    return JsonResponse(
+        {"fields": {name: value for name, value in session.items() if name != "_session_expiry"}, "logins": logins}
+    )
 
 
 class Handler(WSGIRequestHandler):

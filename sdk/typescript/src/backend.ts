@@ -153,7 +153,10 @@ export class BackEndSession<T extends AnyType = AnyType> extends Session<T> {
   async getAll(options: RequestOptions & { peek?: boolean } = {}): Promise<Contents> {
     const route = { verb: 'GET', path: options.peek ? '/keys?peek' : '/keys' }
     const reply = await Session.run(this, { writes: false, method: '', payload: new Uint8Array(), route }, options)
-    const binary = Object.entries<string>(reply.binary ?? {}).map(([key, text]) => [key, Uint8Array.from(atob(text), c => c.charCodeAt(0))])
+    const binary = Object.entries<string>(reply.binary ?? {}).map(([key, text]) => [
+      key,
+      Uint8Array.from(atob(text), c => c.charCodeAt(0)),
+    ])
     return {
       keys: { ...reply.keys, ...Object.fromEntries(binary) },
       user: reply.user,
@@ -167,8 +170,10 @@ export class BackEndSession<T extends AnyType = AnyType> extends Session<T> {
   async update(update: Update, options: WriteOptions = {}): Promise<void> {
     const { ttlSeconds, deadline, ifUser, ifVersion, ...rest } = update
     for (const name of ['ifUser', 'ifVersion'] as const)
-      if (name in update && update[name] === undefined) throw new TypeError(`${name} is undefined: give it a value, or leave it out`)
-    if (Object.values(rest.set ?? {}).includes(undefined)) throw new TypeError('a value is undefined: use delete to remove its key')
+      if (name in update && update[name] === undefined)
+        throw new TypeError(`${name} is undefined: give it a value, or leave it out`)
+    if (Object.values(rest.set ?? {}).includes(undefined))
+      throw new TypeError('a value is undefined: use delete to remove its key')
     const body = encodeJSON({
       ...rest,
       ttl_s: ttlSeconds,
@@ -176,7 +181,11 @@ export class BackEndSession<T extends AnyType = AnyType> extends Session<T> {
       if_user: ifUser,
       if_version: ifVersion,
     })
-    await Session.run(this, { writes: true, method: '', payload: body, route: { verb: 'POST', path: '/keys', body } }, options)
+    await Session.run(
+      this,
+      { writes: true, method: '', payload: body, route: { verb: 'POST', path: '/keys', body } },
+      options,
+    )
   }
 
   /**

@@ -53,8 +53,10 @@ export class LoginStore extends session.Store {
   constructor(options: LoginStoreOptions) {
     super()
     this.#prefix = options.prefix ?? 'login:'
-    if (!(options.secret?.length >= 16)) throw new TypeError('set secret to at least 16 random characters, such as from `openssl rand -hex 16`')
-    if (typeof options.user !== 'function') throw new TypeError('set user to a function such as session => session.userId')
+    if (!(options.secret?.length >= 16))
+      throw new TypeError('set secret to at least 16 random characters, such as from `openssl rand -hex 16`')
+    if (typeof options.user !== 'function')
+      throw new TypeError('set user to a function such as session => session.userId')
     if (!this.#prefix.includes(':')) throw new TypeError('set prefix to a text with a colon, such as login:')
     this.#options = options
     this.#client = options.client ?? backEnd()
@@ -87,7 +89,8 @@ export class LoginStore extends session.Store {
     const logins = []
     for (const id of await this.#listIDs(user)) {
       const contents = await read(this.#client, id, true)
-      if (contents?.user === nameOf(user)) logins.push({ id, session: decode(contents), isCurrent: id === (req && this.#loginOf(req).id) })
+      if (contents?.user === nameOf(user))
+        logins.push({ id, session: decode(contents), isCurrent: id === (req && this.#loginOf(req).id) })
     }
     return logins
   }
@@ -151,7 +154,8 @@ export class LoginStore extends session.Store {
       if (typeof req.sessionID !== 'string') return
       const login = this.#loginOf(req)
       const id = this.#idOf(req.sessionID)
-      if (!req.session) return login.id && (id !== login.id || options.unset === 'destroy') ? login.end().then(dropCookie) : undefined
+      if (!req.session)
+        return login.id && (id !== login.id || options.unset === 'destroy') ? login.end().then(dropCookie) : undefined
       if (login.hasFailed && res.statusCode >= 400) return void dropCookie() // the response reports that failure
       const next = this.#encode(login, req.sessionID, req.session)
       const isUninitialized = !login.id && req.sessionID === firstSID && Object.keys(next.keys).length === 1
@@ -196,7 +200,9 @@ export class LoginStore extends session.Store {
     if (lifetimeSeconds) deadline ??= new Date(Date.now() + lifetimeSeconds * 1000)
     if (seconds !== null && seconds <= 0) deadline = new Date(0)
     return {
-      keys: Object.fromEntries(fields.map(([name, value]) => [fieldPrefix + name, JSON.stringify(value)]).filter(([, json]) => json)),
+      keys: Object.fromEntries(
+        fields.map(([name, value]) => [fieldPrefix + name, JSON.stringify(value)]).filter(([, json]) => json),
+      ),
       user: nameOf(this.#options.user(data)),
       ttlSeconds: Math.min(Math.max(seconds ?? Math.ceil(ttlSeconds), 1), ttlSecondsMax),
       deadline,
@@ -206,14 +212,17 @@ export class LoginStore extends session.Store {
 }
 
 function decode({ keys }: Contents): SessionData {
-  const data = Object.fromEntries(Object.entries(keys).map(([key, json]) => [key.slice(fieldPrefix.length), JSON.parse(json)]))
+  const data = Object.fromEntries(
+    Object.entries(keys).map(([key, json]) => [key.slice(fieldPrefix.length), JSON.parse(json)]),
+  )
   const { originalMaxAge } = data.cookie
   data.cookie.expires = originalMaxAge === null ? null : new Date(Date.now() + originalMaxAge).toISOString()
   return data as SessionData
 }
 
 function nameOf(user: unknown): string {
-  if (!['string', 'number'].includes(typeof (user ?? ''))) throw new TypeError('a user is a string or a number, such as session.user?.id?.toString()')
+  if (!['string', 'number'].includes(typeof (user ?? '')))
+    throw new TypeError('a user is a string or a number, such as session.user?.id?.toString()')
   return String(user ?? '')
 }
 

@@ -8,7 +8,14 @@ import { backEnd } from '../dist/backend.js'
 import { LoginStore } from '../dist/express.js'
 
 const site = JSON.parse(process.env.SITE)
-const options = { secret: 'cookie', name: 'session', resave: true, saveUninitialized: false, rolling: site.Idle > 0, cookie: { maxAge: (site.Idle || site.Lifetime) * 1000 } }
+const options = {
+  secret: 'cookie',
+  name: 'session',
+  resave: true,
+  saveUninitialized: false,
+  rolling: site.Idle > 0,
+  cookie: { maxAge: (site.Idle || site.Lifetime) * 1000 },
+}
 const store = new LoginStore({
   client: backEnd({ nodes: site.Nodes, token: site.Token }),
   secret: site.Secret,
@@ -31,7 +38,8 @@ const steps = {
   remember: req => (req.session.cookie.maxAge = 365 * 86_400_000),
   wait: (_, gate) => fetch(site.Gates + gate),
   stream: req => req.res.write(' '),
-  list: async (req, user) => (req.logins = (await store.list(user, req)).map(l => ({ ...l, device: l.session.device }))),
+  list: async (req, user) =>
+    (req.logins = (await store.list(user, req)).map(l => ({ ...l, device: l.session.device }))),
   end: (_, user, id) => store.end(user, id),
   endall: (_, user) => store.endAll(user),
   endothers: (req, user) => store.endAll(user, { except: req }),

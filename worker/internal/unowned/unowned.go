@@ -106,7 +106,8 @@ func (a *attempt) run(ctx context.Context) (*wire.UnownedResp, error) {
 	}
 	hooks, nowUS := a.cfg.App.Hooks(), a.cfg.LogTime()
 	a.cfg.View(func(st *state.Reader) { a.found = a.load(st, hooks, nowUS) })
-	switch id := a.req.GetSession(); {
+	id := a.req.GetSession()
+	switch {
 	case a.found == ownerNeeded:
 		return needsOwner(), nil
 	case a.found == overdue:

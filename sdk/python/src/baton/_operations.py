@@ -309,7 +309,13 @@ class SessionOperations:
         body = _decode(response)
         binary = {key: base64.b64decode(text) for key, text in body.get("binary", {}).items()}
         deadline = datetime.fromtimestamp(body["deadline_ms"] / 1000, timezone.utc)
-        return Contents(body["keys"] | binary, body["user"], body["ttl_s"], deadline if body["deadline_ms"] else "never", body["version"])
+        return Contents(
+            body["keys"] | binary,
+            body["user"],
+            body["ttl_s"],
+            deadline if body["deadline_ms"] else "never",
+            body["version"],
+        )
 
     def update(
         self,
@@ -341,7 +347,9 @@ class SessionOperations:
         body: dict[str, Any] = {"clear": clear, "delete": sorted(delete), "set": values, "user": user, "ttl_s": ttl}
         if deadline is not None:
             body["deadline_ms"] = 0 if deadline == "never" else max(round(deadline.timestamp() * 1000), 1)
-        body |= {name: value for name, value in (("if_user", if_user), ("if_version", if_version)) if value is not NOT_GIVEN}
+        body |= {
+            name: value for name, value in (("if_user", if_user), ("if_version", if_version)) if value is not NOT_GIVEN
+        }
         return self._write("POST", "/keys", _encode(body), idempotency_key, open, timeout)
 
     def _write(

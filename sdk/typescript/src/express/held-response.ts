@@ -16,7 +16,11 @@ const heldBytesMax = 64 << 10
  * handler's output waits for it. If that fails, the output is dropped and `fail` is called. After the headers, the
  * connection is broken too.
  */
-export function holdResponse(res: ServerResponse, save: () => Promise<unknown> | undefined, fail: (error: unknown) => void): void {
+export function holdResponse(
+  res: ServerResponse,
+  save: () => Promise<unknown> | undefined,
+  fail: (error: unknown) => void,
+): void {
   const originals = new Map(methods.map(name => [name, Reflect.get(res, name) as (...args: unknown[]) => unknown]))
   const outerHeaders = res.getHeaders()
   let held: [Method, unknown[]][] | undefined

@@ -68,7 +68,9 @@ class SessionStore(SessionBase):  # type: ignore[misc]
 
     def save(self, must_create: bool = False) -> None:
         data = self._get_session(no_load=must_create)
-        if self._is_responding and self._is_outdated and not data:  # SESSION_SAVE_EVERY_REQUEST would replace the cookie
+        if (
+            self._is_responding and self._is_outdated and not data
+        ):  # SESSION_SAVE_EVERY_REQUEST would replace the cookie
             return
         if self.session_key is None:
             self._choose_key()
@@ -121,7 +123,9 @@ class SessionStore(SessionBase):  # type: ignore[misc]
             deadline = self.get_expiry_date(expiry=expiry).astimezone(timezone.utc)
             next = Contents(keys, user, "never", deadline.replace(microsecond=deadline.microsecond // 1000 * 1000))
         has_chosen_expiry = keys.get(_key_of(_EXPIRY)) != self._login.known.keys.get(_key_of(_EXPIRY))
-        self._is_outdated = not self._login.save(self._options.id_of(self.session_key), next, has_chosen_expiry=has_chosen_expiry)
+        self._is_outdated = not self._login.save(
+            self._options.id_of(self.session_key), next, has_chosen_expiry=has_chosen_expiry
+        )
 
     def _encode_fields(self, data: dict[str, Any]) -> dict[str, str]:
         """Each field is one key, which holds what the serializer makes of a session with only that field."""

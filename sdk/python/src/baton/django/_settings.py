@@ -30,16 +30,22 @@ class Options:
         The id is a hash, because operators and logs see ids. The hash has a key, because a client that may open sessions
         could otherwise store a login for a cookie of its choice.
         """
-        return self.prefix + hmac.digest(self.secret.encode(), session_key.encode(errors="replace"), "sha256")[:16].hex()
+        return (
+            self.prefix + hmac.digest(self.secret.encode(), session_key.encode(errors="replace"), "sha256")[:16].hex()
+        )
 
 
 @functools.cache
 def load_options() -> Options:
     given = {name.lower(): value for name, value in getattr(settings, "BATON_LOGINS", {}).items()}
     if len(given.get("secret") or "") < 16:
-        raise ImproperlyConfigured('set BATON_LOGINS["SECRET"] to at least 16 random characters, such as from `openssl rand -hex 16`')
+        raise ImproperlyConfigured(
+            'set BATON_LOGINS["SECRET"] to at least 16 random characters, such as from `openssl rand -hex 16`'
+        )
     if "django.contrib.sessions.middleware.SessionMiddleware" in settings.MIDDLEWARE:
-        raise ImproperlyConfigured("in MIDDLEWARE, replace Django's SessionMiddleware with baton.django.SessionMiddleware")
+        raise ImproperlyConfigured(
+            "in MIDDLEWARE, replace Django's SessionMiddleware with baton.django.SessionMiddleware"
+        )
     try:
         options = Options(**given)
     except (TypeError, ValueError) as error:
