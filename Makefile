@@ -103,7 +103,7 @@ race: ## the worker under the race detector
 	BATON_ONE_PASS=1 $(GOTEST) -short -race ./worker
 
 # These suites often leave a processor idle. They run one at a time.
-WAITING = test-python-quick test-sdk check-web test-all test-logins race
+WAITING = test-python-quick test-sdk check-web test-all race
 # These have no deadlines in real time. They run beside WAITING at a low priority.
 COMPUTING = vet fmt-check $(LINT) check-sim
 

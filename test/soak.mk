@@ -3,7 +3,7 @@
 
 # The search is first, because it is the likeliest to fail.
 SOAK := search sim-rows test-redis test-disk matrix explore
-SOAK += test-paths test-upgrade mutants mutants-jepsen mutants-sdk
+SOAK += test-logins test-paths test-upgrade mutants mutants-jepsen mutants-sdk
 
 # These repeat the tests of make check at full length.
 EXTENDED := test-long race-others sim-scenes sim-tables fuzz-all

@@ -364,11 +364,9 @@ func (h *httpLoad) judge(ctx context.Context, by map[string][]history.Op) httpCo
 
 // journalState is the final state of a journal.
 type journalState struct {
-	IDs         []string `json:"ids"`
-	AsleepReads int      `json:"asleep_reads"` // of package sleepers
-	AwakeReads  int      `json:"awake_reads"`
-	Settled     []string `json:"settled"`
-	lastPush    uint64
+	IDs      []string `json:"ids"`
+	Settled  []string `json:"settled"`
+	lastPush uint64
 }
 
 // judge compares the journal's final state with all responses and events.

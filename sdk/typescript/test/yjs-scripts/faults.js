@@ -10,14 +10,14 @@ import { fileURLToPath } from 'node:url'
 const sdk = fileURLToPath(new URL('../..', import.meta.url))
 
 export const faults = {
-  'a failed edit stays in the memory': ['edits', 'replica.rollBack();', ';', /the stored content differs/],
+  'a failed edit stays in the memory': ['edits', 'replica.rollBack();', ';', /the pages differ/],
   "handlers get the document's own values": [
     'values',
     'values.copyOf(Reflect.get(arr, key))',
     'Reflect.get(arr, key)',
     /spoiled/,
   ],
-  'a rollback forgets the folded updates': ['storage', 'replica.blobs.push(merged);', '', /the stored content differs/],
+  'a rollback forgets the folded updates': ['storage', 'replica.blobs.push(merged);', '', /the pages differ/],
   'an undone paste is sent again': ['encoding', 'omitsDeleted ? collect(run) : run', 'run', /the pages differ/],
   'a compaction removes old versions': ['replica', 'gc: !keepsDeleted', 'gc: true', /an old version differs/],
   'an edit in a subdocument is reported as saved': [
