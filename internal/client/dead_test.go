@@ -160,3 +160,21 @@ func TestDialPassesADeadNode(t *testing.T) {
 		c.Addrs = append([]string{dead}, c.Addrs...)
 	}, cl.nodes[0])
 }
+
+func TestAttemptDoesNotWaitForAWholeDial(t *testing.T) {
+	hedged := lines("attempt a:1 unavailable", "drop 1", "dial 2 c:1 attach fresh")
+	t.Run("its connection is lost before the stream opens", func(t *testing.T) {
+		s := newScript(t, hasty("a:1", "c:1"))
+		s.want(s.start(), "dial 1 a:1 attach fresh")
+		s.want(s.pass(s.m.cfg.responseTimeout), hedged)
+	})
+	t.Run("another node recovers", func(t *testing.T) {
+		s := newScript(t, hasty("c:1"))
+		s.want(s.start(), "dial 1 a:1 attach fresh")
+		s.m.book.health.suspect("b:1", s.now)
+		s.m.book.health.suspect("c:1", s.now)
+		s.want(s.pass(hedgeMin), "")
+		s.m.book.health.trust("c:1")
+		s.want(s.pass(s.m.cfg.responseTimeout), hedged)
+	})
+}

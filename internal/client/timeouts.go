@@ -187,7 +187,11 @@ func (m *sessionMachine) planHedge(now time.Duration, r *route) {
 	case r.relay || m.book.health.get(r.addr, now) == healthy && !m.book.isBehindBalancer(now):
 		return
 	}
-	if d := m.cfg.hedgeDelay(r.addr); d > 0 {
+	d := m.cfg.hedgeDelay(r.addr)
+	if d == 0 && r.anyNode { // the connection may be lost before the stream opens, and then a dial begins
+		d = m.cfg.responseTimeout
+	}
+	if d > 0 {
 		r.deadline = now + d
 		m.out.wakeAt(r.deadline)
 	}
@@ -237,7 +241,9 @@ func (m *sessionMachine) hedgeAttempt(now time.Duration, r *route) {
 		return
 	}
 	others := m.book.others(now, r.addr, m.relaysOnly(now))
-	if len(others) == 0 {
+	if len(others) == 0 { // one may recover long before the dial ends
+		r.deadline = now + m.cfg.responseTimeout
+		m.out.wakeAt(r.deadline)
 		return
 	}
 	connected := slices.IndexFunc(others, func(addr string) bool { return m.cfg.hedgeDelay(addr) == 0 })

@@ -134,7 +134,7 @@ func TestSlowQueryIsNotBegunAgain(t *testing.T) {
 	s.read("q")
 	for route := 2; route < 6; route++ {
 		did := ""
-		for range 8 {
+		for i := 0; i < 8 && !strings.Contains(did, "dial"); i++ {
 			did += s.pass(time.Second)
 		}
 		if dial := "dial " + strconv.Itoa(route) + " "; !strings.Contains(did, dial) || strings.Contains(did, "read") {
