@@ -27,8 +27,8 @@ func (s *Session) MaySleep(idleSince, untilUS uint64) bool {
 	return s.Change <= idleSince && !s.HasAttachedClient() && s.Migration == 0 && s.attempts == 0 && !hasDueWork
 }
 
-// NeedsNoOwner reports whether a session's keys may be read and changed without waking it (U1). It must be asleep, and have
-// neither work nor an end that awaits it. No former cluster may still serve it.
+// NeedsNoOwner reports whether a session's keys may be read and changed without waking it (U1). That requires a sleeping
+// session that has no pending work and has not expired, in a cluster that is not recovering.
 func (r *Reader) NeedsNoOwner(s *Session) bool {
 	hasWork := s.roused || s.IsInUse()
 	hasEnded := r.ExpiredInOutage(s) || r.IsPastDeadline(s)
