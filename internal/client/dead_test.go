@@ -168,6 +168,13 @@ func TestAttemptDoesNotWaitForAWholeDial(t *testing.T) {
 		s.want(s.start(), "dial 1 a:1 attach fresh")
 		s.want(s.pass(s.m.cfg.responseTimeout), hedged)
 	})
+	t.Run("in a storm", func(t *testing.T) {
+		s := newScript(t, hasty("c:1"))
+		s.m.storm.spread = time.Second
+		s.start()
+		s.want(s.pass(s.m.cfg.responseTimeout), "")
+		s.want(s.pass(slowTimeouts*s.m.cfg.responseTimeout), hedged)
+	})
 	t.Run("another node recovers", func(t *testing.T) {
 		s := newScript(t, hasty("c:1"))
 		s.want(s.start(), "dial 1 a:1 attach fresh")

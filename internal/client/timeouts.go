@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
@@ -174,27 +175,24 @@ func (m *sessionMachine) keepSlowOwner(now time.Duration, owner *wire.NodeInfo, 
 // does not refuse a dial, so an attempt that has an alternative gives up after
 // a few round trips; this is called hedging. The dial continues in the
 // background. An attempt at a healthy owner, and any attempt in a storm, waits
-// for the whole dial.
+// for slowTimeouts response timeouts.
 func (m *sessionMachine) planHedge(now time.Duration, r *route) {
 	r.anyNode = nodeAddr(m.lookup.hint) == "" || m.relaysOnly(now)
+	wait := slowTimeouts * m.cfg.responseTimeout
 	switch {
 	case m.storm.window(now) > 0:
-		return
 	case r.anyNode:
 		if addr := m.book.nextHello(now, r.addr); addr != "" {
 			m.out.add(action{kind: actHello, addr: addr})
 		}
-	case r.relay || m.book.health.get(r.addr, now) == healthy && !m.book.isBehindBalancer(now):
-		return
+		// A connection may be lost before the stream opens, and then a dial begins.
+		wait = cmp.Or(m.cfg.hedgeDelay(r.addr), m.cfg.responseTimeout)
+	case r.relay:
+	case m.book.health.get(r.addr, now) != healthy || m.book.isBehindBalancer(now):
+		wait = cmp.Or(m.cfg.hedgeDelay(r.addr), wait)
 	}
-	d := m.cfg.hedgeDelay(r.addr)
-	if d == 0 && r.anyNode { // the connection may be lost before the stream opens, and then a dial begins
-		d = m.cfg.responseTimeout
-	}
-	if d > 0 {
-		r.deadline = now + d
-		m.out.wakeAt(r.deadline)
-	}
+	r.deadline = now + wait
+	m.out.wakeAt(r.deadline)
 }
 
 // attemptTimeout returns how long an opened attempt waits for a response. Only
