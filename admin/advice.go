@@ -43,7 +43,7 @@ func (st *Status) Advice() (out []string) {
 			"too few voters have room on their disks, so sessions cannot grow, and large writes are refused: enlarge the disks, or close sessions",
 		)
 	}
-	out = slices.Concat(out, st.RedisBudget.advice("Redis budget", redisRemedy))
+	out = slices.Concat(out, st.RedisBudget.advice("Redis budget", redisRemedy), st.refusalAdvice())
 	if len(st.Cells) == 0 {
 		out = slices.Concat(out, st.DiskBudget.advice("disk budget", diskRemedy))
 	}
@@ -104,6 +104,23 @@ func (st *Status) Advice() (out []string) {
 		}
 	}
 	return out
+}
+
+func (st *Status) refusalAdvice() []string {
+	var names []string
+	for _, n := range st.Nodes {
+		names = append(names, n.RedisRefusals...)
+	}
+	if len(names) == 0 {
+		return nil
+	}
+	slices.Sort(names)
+	return []string{
+		"the Redis port has refused " + strings.Join(
+			slices.Compact(names),
+			", ",
+		) + " within the last hour: see docs/guides/redis/commands.md",
+	}
 }
 
 // votesAlone reports whether n is the only voter of a cell that has further nodes.

@@ -161,6 +161,9 @@ type NodeStatus struct {
 	Stopping bool `json:"stopping,omitempty"`
 	// IgnoresAuth is set if the cluster has keys for logins, and the node's program has its own hook instead.
 	IgnoresAuth bool `json:"ignores_auth,omitempty"`
+	// RedisRefusals names what Redis would do, but the node's Redis port or an agent has refused within the last hour, such as
+	// "command:blpop", "lua:cjson" or "limit:value-size".
+	RedisRefusals []string `json:"redis_refusals,omitempty"`
 	// KeysProblem says why the node's last fetch of the key set in the setting auth has failed.
 	KeysProblem string `json:"keys_problem,omitempty"`
 	// CertificateEnd is when the node's certificate expires, zero if the node is unreachable.

@@ -12,7 +12,7 @@ import (
 func TestDeployFiles(t *testing.T) {
 	start := (&program{}).newStartCmd().Flags()
 	flags := 0
-	for _, file := range []string{"Dockerfile", "baton.service", "baton.env", "compose.yaml"} {
+	for _, file := range []string{"Dockerfile", "baton.service", "baton.env", "compose.yaml", "compose.redis.yaml"} {
 		text, err := os.ReadFile("../deploy/" + file)
 		if err != nil {
 			t.Fatal(err)

@@ -29,58 +29,105 @@ func newRedisCmd(con *console) *cobra.Command {
 	return cmd
 }
 
-// newRedisCopyCmd returns "redis import" if in is set, and "redis export" otherwise.
-func newRedisCopyCmd(con *console, name, short string, in bool) *cobra.Command {
-	var node, match, user, passwordFile, ca string
+// redisCopy is the command "redis import" or "redis export".
+type redisCopy struct {
+	isImport                            bool
+	node, match, user, passwordFile, ca string
+	nodeDB                              int
+	keeps, replaces, isConfirmed, shard bool
+}
+
+// newRedisCopyCmd returns "redis import" if isImport is set, and "redis export" otherwise.
+func newRedisCopyCmd(con *console, name, short string, isImport bool) *cobra.Command {
+	c := redisCopy{isImport: isImport}
 	cmd := &cobra.Command{
 		Use:   name + " redis://[USER@]HOST[:PORT][/DB]",
 		Short: short,
-		Long: short + ".\nKeys are copied with their remaining TTLs. A key that the target has already is newer, and\n" +
-			"stays. Both sides use the database DB. The password of the Redis is in\n" +
+		Long: short + ".\nStop your application first. The command succeeds only if each matching key has arrived, with\n" +
+			"its remaining TTL. You can repeat a copy that was interrupted. The password of the Redis is in\n" +
 			"REDIS_PASSWORD. For rediss://, SSL_CERT_FILE may name the authority of its certificate.",
 		Example: "  baton redis " + name + " redis://10.0.0.5:6379 --node 127.0.0.1:6379 --match 'sess:*'",
 		Args:    cobra.ExactArgs(1),
 	}
 	f := cmd.Flags()
-	f.StringVar(&node, "node", "127.0.0.1:6379", "the address that a node has from baton start --redis, or an agent's")
-	f.StringVar(&match, "match", "*", "pattern of the keys")
-	f.StringVar(&user, "redis-user", "default", "a user of the node's --redis-users")
-	f.StringVar(&passwordFile, "redis-password-file", "", "file with the node's password (default: BATON_REDIS_PASSWORD)")
-	f.StringVar(&ca, "nodes-ca", "", "file with the authority of the node's certificate, in PEM, where its port speaks TLS")
+	f.StringVar(&c.node, "node", "127.0.0.1:6379", "the address that a node has from baton start --redis, or an agent's")
+	f.IntVar(&c.nodeDB, "node-db", 0, "the database in the cluster (default: DB)")
+	f.StringVar(&c.match, "match", "*", "pattern of the keys")
+	f.BoolVar(&c.keeps, "keep", false, "leave the target's keys as they are, and add the others")
+	f.BoolVar(&c.replaces, "replace", false, "overwrite the target's matching keys, and delete those that the source lacks")
+	f.BoolVar(&c.isConfirmed, "yes", false, "with --replace: no application uses the target's matching keys")
+	f.BoolVar(&c.shard, "shard", false, "copy only the keys of this primary of a Redis Cluster")
+	f.StringVar(&c.user, "redis-user", "default", "a user of the node's --redis-users")
+	f.StringVar(&c.passwordFile, "redis-password-file", "", "file with the node's password (default: BATON_REDIS_PASSWORD)")
+	f.StringVar(&c.ca, "nodes-ca", "", "file with the authority of the node's certificate, in PEM, where its port speaks TLS")
 	cmd.RunE = con.wrapRun(func(ctx context.Context, args []string) error {
-		other, err := parseRedisURL(con, args[0])
-		if err != nil {
+		other, errURL := parseRedisURL(con, args[0])
+		onConflict, err := c.chooseOnConflict(f.Changed("match"))
+		if err := errors.Join(errURL, err); err != nil {
 			return usageError{err, "baton redis " + name}
 		}
-		cluster := redis.Remote{Addr: node, User: user, PasswordIn: "BATON_REDIS_PASSWORD"}
-		if user == "default" { // other users can access only database 0
-			cluster.DB = other.DB
+		if !f.Changed("node-db") {
+			c.nodeDB = other.DB
 		}
-		if cluster.Password, err = (&redisFlags{passwordFile: passwordFile}).readPassword(con); err != nil {
-			return err
-		}
-		if cluster.TLS, err = loadClientTLS(node, ca); err != nil {
-			return err
-		}
-		from, to := other, cluster
-		if !in {
-			from, to = cluster, other
-		}
-		logProgress := con.progressLog()
-		n, err := redis.CopyKeys(ctx, from, to, match, func(n redis.Copied) { logProgress("%d keys so far", n.Copied+n.Present) })
-		if err != nil {
-			return localError{fmt.Errorf("failed after %d keys: %w; run the command again, the copied keys are kept", n.Copied, err)}
-		}
-		if n == (redis.Copied{}) {
-			con.logf("no key in database %d matches %q: check --match, and the database at the end of the address", from.DB, match)
-		}
-		con.print(n, func(w io.Writer) {
-			fmt.Fprintf(w, "copied %d keys; %d were there already, %d had expired, %d are of other types, %d were refused %s\n",
-				n.Copied, n.Present, n.Expired, n.Other, n.Refused, n.Reason)
-		})
-		return nil
+		return c.run(ctx, con, other, onConflict)
 	})
 	return cmd
+}
+
+func (c *redisCopy) chooseOnConflict(hasMatch bool) (redis.OnConflict, error) {
+	switch {
+	case c.keeps && c.replaces:
+		return 0, errors.New("give only one of --keep and --replace")
+	case c.keeps:
+		return redis.KeepTarget, nil
+	case !c.replaces:
+		return redis.FailOnConflict, nil
+	case !hasMatch:
+		return 0, errors.New("--replace deletes keys, so name them with --match")
+	case !c.isConfirmed:
+		return 0, fmt.Errorf("--replace undoes all changes to the keys %q in the target: if no application uses them, add --yes", c.match)
+	}
+	return redis.ReplaceTarget, nil
+}
+
+func (c *redisCopy) run(ctx context.Context, con *console, other redis.Remote, onConflict redis.OnConflict) (err error) {
+	cluster := redis.Remote{Addr: c.node, User: c.user, DB: c.nodeDB, PasswordIn: "BATON_REDIS_PASSWORD"}
+	if cluster.Password, err = (&redisFlags{passwordFile: c.passwordFile}).readPassword(con); err != nil {
+		return err
+	}
+	if cluster.TLS, err = loadClientTLS(c.node, c.ca); err != nil {
+		return err
+	}
+	cfg := redis.CopyConfig{From: other, To: cluster, Match: c.match, OnConflict: onConflict, Shard: c.shard}
+	if !c.isImport {
+		cfg.From, cfg.To = cluster, other
+	}
+	logProgress := con.progressLog()
+	cfg.Progress = func(copied int) { logProgress("%d keys so far", copied) }
+	n, err := redis.CopyKeys(ctx, cfg)
+	if err == nil || n.Copied+len(n.Problems) > 0 {
+		con.print(n, func(w io.Writer) { printCopied(w, n, cfg.To.DB) })
+	}
+	switch {
+	case errors.Is(err, redis.ErrConflict):
+		return localError{fmt.Errorf("%w: if no application uses the target's keys, choose --replace or --keep", err)}
+	case err != nil && n.Copied > 0:
+		return localError{fmt.Errorf("%w; do not switch yet: remove the cause, and run the command again", err)}
+	case err != nil:
+		return localError{err}
+	case n.Copied+n.Kept == 0:
+		con.logf("no key in database %d matches %q: check --match, and the database at the end of the address", cfg.From.DB, c.match)
+	case c.shard:
+		con.logf("that was one shard: the copy is complete when each primary has had its turn")
+	}
+	return nil
+}
+
+func printCopied(w io.Writer, n redis.Copied, db int) {
+	fmt.Fprintf(w, "copied %d keys to database %d, kept %d, deleted %d\n", n.Copied, db, n.Kept, n.Deleted)
+	for _, p := range n.Problems {
+		fmt.Fprintf(w, "%d keys, such as %.80q: %s\n", p.Keys, p.Examples, p.Problem)
+	}
 }
 
 // parseRedisURL parses a redis:// or rediss:// URL. It refuses a password in the URL, which would

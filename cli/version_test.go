@@ -33,6 +33,7 @@ func TestVersionOfBuild(t *testing.T) {
 func TestPackagesHaveTheVersionOfTheSource(t *testing.T) {
 	for file, before := range map[string]string{
 		"deploy/Dockerfile":              "VERSION=",
+		"deploy/compose.redis.yaml":      "image: baton:",
 		"deploy/compose.yaml":            "image: baton:",
 		"deploy/helm/baton/Chart.yaml":   "appVersion: ",
 		"deploy/kubernetes-restore.yaml": "&image baton:",

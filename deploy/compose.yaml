@@ -5,6 +5,7 @@
 #   docker compose cp n1:/data/pki/ca.crt .    # for clients in Go
 #
 # The nodes serve clients, browsers and the HTTP API on 127.0.0.1, at the ports 7400, 7410 and 7420.
+# compose.redis.yaml adds the Redis port.
 name: baton
 
 x-image: &image

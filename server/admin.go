@@ -112,6 +112,7 @@ func (n *Node) localStatus() operator.LocalStatus {
 	l.FailedUpgrades = n.worker.FailedUpgrades()
 	l.Links = n.localLinks()
 	l.Bottlenecks = n.worker.Overloaded()
+	l.RedisRefusals = n.redis.recentRefusals(n.wall())
 	l.QuotaWait = n.worker.QuotaWait()
 	l.TaskQueue = n.worker.SessionsWithWaitingTasks()
 	l.MissingInBuild = n.worker.MissingHandlers()

@@ -4,8 +4,11 @@ import (
 	"context"
 	"crypto/tls"
 	"errors"
+	"maps"
 	"net"
+	"slices"
 	"strings"
+	"time"
 
 	"github.com/baton-cluster/baton/gateway/redis"
 	"github.com/baton-cluster/baton/internal/env"
@@ -53,6 +56,14 @@ type redisPort struct {
 func (p *redisPort) metrics() monitor.RedisSource {
 	if server := p.Server(); server != nil {
 		return server
+	}
+	return nil
+}
+
+// recentRefusals returns admin.NodeStatus.RedisRefusals.
+func (p *redisPort) recentRefusals(now time.Time) []string {
+	if server := p.Server(); server != nil {
+		return slices.Sorted(maps.Keys(server.Refusals(now.Add(-time.Hour))))
 	}
 	return nil
 }

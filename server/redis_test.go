@@ -229,9 +229,9 @@ func TestRedisKeysCount(t *testing.T) {
 	if got := client.do("SET k2 " + strings.Repeat("x", size)); !strings.HasPrefix(got, "-OOM") {
 		t.Errorf("a key beyond the quota of its prefix: %s", got)
 	}
-	rig.Eventually(t, "status counts the key", func() bool {
+	rig.Eventually(t, "status counts the key, and names the refusal", func() bool {
 		st, err := op.Status(ctx)
-		return err == nil && st.Keys == 1 && st.RedisBudget.Used >= size
+		return err == nil && st.Keys == 1 && st.RedisBudget.Used >= size && strings.Contains(fmt.Sprint(st.Advice()), "limit:budget")
 	})
 	rig.Eventually(t, "so do the metrics", func() bool {
 		resp, err := http.Get("http://" + c.Nodes[0].HTTPAddr() + "/metrics")
@@ -243,7 +243,8 @@ func TestRedisKeysCount(t *testing.T) {
 		line, _, _ := strings.Cut(after, "\n")
 		used, err := strconv.ParseFloat(line, 64)
 		return err == nil && used >= size && strings.Contains(string(page), "\nbaton_keys 1\n") &&
-			strings.Contains(string(page), `baton_key_quota_bytes{prefix="k",what="used"}`)
+			strings.Contains(string(page), `baton_key_quota_bytes{prefix="k",what="used"}`) &&
+			strings.Contains(string(page), `baton_redis_unsupported_total{name="limit:budget"}`)
 	})
 }
 

@@ -15,12 +15,6 @@ type refusal string
 
 func (r refusal) Error() string { return string(r) }
 
-// unsupported is an error reply that Redis would not send. Scripts cannot catch it, because they
-// would then continue differently than in Redis.
-type unsupported string
-
-func (u unsupported) Error() string { return string(u) }
-
 func refusef(format string, args ...any) error { return refusal(fmt.Sprintf(format, args...)) }
 
 var (
@@ -33,9 +27,9 @@ var (
 
 	errClients     = refusal("ERR max number of clients reached")
 	errNoPerm      = refusal("NOPERM No permissions to access a key")
-	errKeySize     = unsupported("ERR a key has 1 to " + strconv.Itoa(wire.KeyBytesMax) + " bytes")
-	errValueSize   = unsupported("ERR string exceeds maximum allowed size (proto-max-bulk-len)")
-	errCommandSize = unsupported("ERR the command is too large")
+	errKeySize     = unsupported{limitKeySize, "ERR a key has 1 to " + strconv.Itoa(wire.KeyBytesMax) + " bytes"}
+	errValueSize   = unsupported{limitValueSize, "ERR string exceeds maximum allowed size (proto-max-bulk-len)"}
+	errCommandSize = unsupported{limitCommandSize, "ERR the command is too large"}
 )
 
 // localTask returns a task whose reply does not depend on the keyspace.
@@ -46,7 +40,7 @@ func localTask(reply func(*writer)) (*task, error) {
 func okTask() (*task, error) { return localTask((*writer).writeOK) }
 
 func errorTask(err error) *task {
-	t, _ := localTask(func(w *writer) { w.writeError(err.Error()) })
+	t, _ := localTask(func(w *writer) { w.writeFailure(err) })
 	return t
 }
 
@@ -120,7 +114,17 @@ func unknownCommandError(args [][]byte) error {
 		}
 		fmt.Fprintf(&b, "'%s' ", sanitizeLine(a[:min(len(a), 128-b.Len())]))
 	}
-	return refusef("ERR unknown command '%s', with args beginning with: %s", sanitizeLine(args[0][:min(len(args[0]), 128)]), b.String())
+	name := sanitizeLine(args[0][:min(len(args[0]), 128)])
+	text := fmt.Sprintf("ERR unknown command '%s', with args beginning with: %s", name, b.String())
+	switch name = strings.ToLower(name); {
+	case slices.Contains(probes, name):
+		return unsupported{text: text}
+	case slices.Contains(missingCommands, name):
+		return unsupported{"command:" + name, text}
+	case strings.Contains(name, "."):
+		return unsupported{commandOfModule, text}
+	}
+	return refusal(text)
 }
 
 // cleanBytesMax bounds the client-supplied text in a reply line.

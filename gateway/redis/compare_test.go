@@ -239,3 +239,12 @@ func TestDigitsAreThoseOfRedis(t *testing.T) {
 		}
 	}
 }
+
+// readReplies flushes the buffered commands and reads count replies.
+func (l *link) readReplies(count int) ([]reply, error) {
+	list, err := make([]reply, count), l.w.Flush()
+	for i := 0; i < count && err == nil; i++ {
+		list[i], err = l.readReply(0)
+	}
+	return list, err
+}

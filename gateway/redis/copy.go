@@ -1,212 +1,313 @@
 package redis
 
 import (
-	"bytes"
 	"context"
 	"errors"
+	"fmt"
 	"slices"
+	"sync"
+	"time"
 
-	"github.com/baton-cluster/baton/internal/wire"
+	"golang.org/x/sync/errgroup"
 )
 
-// Copied counts the keys that CopyKeys examined, by outcome.
+// OnConflict says what a copy does with the target's matching keys that the source lacks, or has with another value.
+type OnConflict int
+
+const (
+	// FailOnConflict copies nothing if there are such keys.
+	FailOnConflict OnConflict = iota
+	// KeepTarget leaves all keys of the target as they are.
+	KeepTarget
+	// ReplaceTarget overwrites such keys. It deletes those that the source lacks once all others have arrived.
+	ReplaceTarget
+)
+
+// CopyConfig describes a copy between two servers. Nobody may change the matching keys while it runs.
+type CopyConfig struct {
+	From, To   Remote
+	Match      string // a pattern of SCAN
+	OnConflict OnConflict
+	// Shard allows a server to be a primary of a Redis Cluster. The copy then ignores the keys of the other shards.
+	Shard bool
+	// Progress, if set, gets the number of keys that were copied so far.
+	Progress func(copied int)
+}
+
+// Copied counts the keys of a copy by their outcomes.
 type Copied struct {
 	Copied  int `json:"copied"`
-	Present int `json:"present"` // keys that already existed in the target, and were left unchanged
-	Expired int `json:"expired"` // keys that expired during the copy
-	Other   int `json:"other"`   // keys of another type, for example streams
-	Refused int `json:"refused"` // keys that the target refused, for example as too large
-	// Reason is the error for the last refused key.
-	Reason string `json:"reason,omitempty"`
+	Kept    int `json:"kept"`
+	Deleted int `json:"deleted"`
+	// Problems has the keys that have made the copy fail.
+	Problems []CopyProblem `json:"problems,omitempty"`
 }
 
-// CopyKeys copies the keys that match pattern, with their remaining TTLs. Keys that exist in the
-// target are assumed to be newer and are kept. progress may be nil.
-func CopyKeys(ctx context.Context, from, to Remote, pattern string, progress func(Copied)) (Copied, error) {
-	var n Copied
-	source, err := from.dial(ctx)
+// CopyProblem describes the keys that have one problem.
+type CopyProblem struct {
+	Problem  string   `json:"problem"`
+	Keys     int      `json:"keys"`
+	Examples []string `json:"examples"`
+}
+
+// The errors of CopyKeys that come with Copied.Problems.
+var (
+	ErrConflict   = errors.New("the target has keys that differ from the source, so nothing was copied")
+	ErrIncomplete = errors.New("the copy is incomplete")
+)
+
+const (
+	// copyWorkers is how many pages are copied at once. Their writes share the target's commits.
+	copyWorkers = 8
+	pageKeys    = 200
+	// expiryTolerance is by how much a key and its copy may differ in their ends.
+	expiryTolerance = 3 * time.Second
+	// problemsMax and examplesMax bound Copied.Problems.
+	problemsMax, examplesMax = 20, 3
+
+	problemOtherValue = "the target has another value"
+	problemSurplus    = "only the target has them"
+	problemChanged    = "they changed in the source during the copy: stop the application first"
+)
+
+// copier is the state of one copy.
+type copier struct {
+	CopyConfig
+
+	mu     sync.Mutex
+	result Copied
+	// seen has the source's keys as they were copied.
+	seen    map[string]fingerprint
+	surplus [][]byte // the keys that only the target has
+}
+
+// CopyKeys copies the matching keys with their remaining TTLs. It succeeds only if all of them have arrived or expired, and
+// the source has not changed meanwhile. Each key is written atomically, so a copy that was interrupted can be repeated.
+// It keeps the names of all keys in memory.
+func CopyKeys(ctx context.Context, cfg CopyConfig) (Copied, error) {
+	c := &copier{CopyConfig: cfg, seen: map[string]fingerprint{}}
+	err := c.run(ctx)
+	return c.result, err
+}
+
+func (c *copier) run(ctx context.Context) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	_, before, err := c.dialBoth(ctx)
 	if err != nil {
-		return n, err
+		return err
 	}
-	defer source.Close()
-	target, err := to.dial(ctx)
-	if err != nil {
-		return n, err
+	if c.OnConflict != KeepTarget {
+		if err := c.forEachPage(ctx, c.To, c.comparePage); err != nil {
+			return err
+		}
+		if len(c.result.Problems) > 0 {
+			return ErrConflict
+		}
 	}
-	defer target.Close()
-	defer context.AfterFunc(ctx, func() {
-		_ = source.Close()
-		_ = target.Close()
-	})()
-	for cursor := []byte("0"); ; {
-		page, err := source.roundTrip([]byte("SCAN"), cursor, []byte("MATCH"), []byte(pattern), []byte("COUNT"), []byte("500"))
-		if err == nil {
-			err = page.err()
-		}
-		if err == nil && len(page.items) != 2 {
-			err = errReply
-		}
-		if err == nil {
-			err = n.copyPage(source, target, page.items[1].items)
-		}
+	if err := c.forEachPage(ctx, c.From, c.copyPage); err != nil {
+		return err
+	}
+	if err := c.verifySource(ctx); err != nil {
+		return err
+	}
+	switch target, err := dialForCopy(ctx, c.To, c.Shard); {
+	case err != nil:
+		return err
+	case len(c.result.Problems) > 0:
+		return ErrIncomplete
+	case target.info["evicted_keys"] != before.info["evicted_keys"]:
+		return fmt.Errorf("%w: %s has evicted keys meanwhile: raise its maxmemory", ErrIncomplete, c.To.Addr)
+	case c.OnConflict == ReplaceTarget && c.result.Copied == 0:
+		return errors.New("the source has no matching key, so nothing was replaced: check the pattern and the database")
+	default:
+		return c.deleteSurplus(target)
+	}
+}
+
+// dialBoth returns connections that close when ctx ends.
+func (c *copier) dialBoth(ctx context.Context) (source, target *copyLink, err error) {
+	if source, err = dialForCopy(ctx, c.From, c.Shard); err != nil {
+		return nil, nil, err
+	}
+	if target, err = dialForCopy(ctx, c.To, c.Shard); err != nil {
+		return nil, nil, err
+	}
+	if id := source.info["run_id"]; id != "" && id == target.info["run_id"] {
+		return nil, nil, fmt.Errorf("%s and %s are the same server: check both addresses", c.From.Addr, c.To.Addr)
+	}
+	return source, target, nil
+}
+
+// forEachPage lists the matching keys of a server, and calls handle for several pages at once. A key may come twice.
+func (c *copier) forEachPage(ctx context.Context, of Remote, handle func(source, target *copyLink, keys [][]byte) error) error {
+	workers, ctx := errgroup.WithContext(ctx)
+	pages := make(chan [][]byte)
+	workers.Go(func() error {
+		defer close(pages)
+		l, err := dialForCopy(ctx, of, c.Shard)
 		if err != nil {
-			return n, errors.Join(ctx.Err(), err)
+			return err
 		}
-		if progress != nil {
-			progress(n)
-		}
-		if cursor = page.items[0].text; string(cursor) == "0" {
-			return n, nil
-		}
+		return l.scan(ctx, c.Match, pages)
+	})
+	for range copyWorkers {
+		workers.Go(func() error {
+			source, target, err := c.dialBoth(ctx)
+			if err != nil {
+				return err
+			}
+			for keys := range pages {
+				if err := handle(source, target, keys); err != nil {
+					return err
+				}
+			}
+			return nil
+		})
 	}
+	return workers.Wait()
 }
 
-// copyPage copies one page of keys, with one round trip for each step.
-func (n *Copied) copyPage(source, target *link, keys []reply) error {
-	for _, k := range keys {
-		source.bufferCommand([]byte("PTTL"), k.text)
-		source.bufferCommand([]byte("GET"), k.text)
-	}
-	replies, err := source.readReplies(2 * len(keys))
-	if err != nil {
+// comparePage finds the conflicts among some keys of the target.
+func (c *copier) comparePage(source, target *copyLink, keys [][]byte) error {
+	wanted, errSource := source.readKeys(keys)
+	present, errTarget := target.readKeys(keys)
+	if err := errors.Join(errSource, errTarget); err != nil {
 		return err
 	}
-	sent := 0
-	var others []int
-	for i, k := range keys {
-		ttl, value := replies[2*i].text, &replies[2*i+1]
-		switch {
-		case value.kind == '-':
-			others = append(others, i)
-		case value.null || string(ttl) == "-2" || string(ttl) == "0":
-			n.Expired++
-		case len(value.text) > wire.ValueBytesMax:
-			n.countRefusal(string(errValueSize))
-		default:
-			args := [][]byte{[]byte("SET"), k.text, value.text, []byte("NX")}
-			if string(ttl) != "-1" {
-				args = append(args, []byte("PX"), ttl)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for i, key := range keys {
+		switch want, have := wanted[i], present[i]; {
+		case want.problem != "", have.isAbsent(): // copyPage reports the problem, unless the key is of another shard
+		case c.OnConflict == ReplaceTarget:
+			if want.isAbsent() {
+				c.surplus = append(c.surplus, key)
 			}
-			target.bufferCommand(args...)
-			sent++
+		case want.isAbsent():
+			if !endsSoon(have.end) {
+				c.addProblem(problemSurplus, key)
+			}
+		case want.fingerprint().hash != have.fingerprint().hash:
+			c.addProblem(problemOtherValue, key)
 		}
 	}
-	taken, err := target.readReplies(sent)
+	return nil
+}
+
+// copyPage copies some keys of the source. It also writes those that the target has already, whose TTLs may be out of date.
+func (c *copier) copyPage(source, target *copyLink, keys [][]byte) error {
+	entries, err := source.readKeys(keys)
 	if err != nil {
 		return err
 	}
-	for i := range taken {
-		n.countReply(&taken[i])
-	}
-	for _, i := range others {
-		if err := n.copyCollection(source, target, keys[i].text, replies[2*i].text); err != nil {
+	exists := make([]reply, len(keys))
+	if c.OnConflict == KeepTarget || target.isShard() {
+		if exists, err = target.exchange(commandForEach("EXISTS", keys)); err != nil {
 			return err
 		}
 	}
+	entries = c.chooseWrites(entries, exists)
+	if err := target.writeKeys(entries); err != nil {
+		return err
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, e := range entries {
+		if e.problem != "" {
+			c.addProblem(e.problem, e.key)
+		} else {
+			c.result.Copied++
+		}
+	}
+	if c.Progress != nil {
+		c.Progress(c.result.Copied)
+	}
 	return nil
 }
 
-// copying maps each collection type to the commands that read and write a whole key.
-var copying = map[string][2]string{
-	"hash": {"HGETALL", "HSET"},
-	"set":  {"SMEMBERS", "SADD"},
-	"list": {"LRANGE 0 -1", "RPUSH"},
-	"zset": {"ZRANGE 0 -1 WITHSCORES", "ZADD"},
-}
-
-// copyCollection copies a key that is not a string.
-func (n *Copied) copyCollection(source, target *link, key, ttl []byte) error {
-	kind, err := source.roundTrip([]byte("TYPE"), key)
-	if err != nil {
-		return err
-	}
-	how, ok := copying[string(kind.text)]
-	switch {
-	case string(kind.text) == "none":
-		n.Expired++
-		return nil
-	case !ok:
-		n.Other++
-		return nil
-	}
-	read := bytes.Fields([]byte(how[0]))
-	fields, err := source.roundTrip(slices.Insert(read, 1, key)...)
-	if err != nil {
-		return err
-	}
-	if len(fields.items) == 0 {
-		n.Expired++
-		return nil
-	}
-	if how[1] == "ZADD" { // ZADD takes each score before its member
-		for i := 0; i+1 < len(fields.items); i += 2 {
-			fields.items[i], fields.items[i+1] = fields.items[i+1], fields.items[i]
+// chooseWrites records entries as seen, and returns those that must be written. exists has the target's replies to EXISTS.
+func (c *copier) chooseWrites(entries []*entry, exists []reply) (chosen []*entry) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for i, e := range entries {
+		if _, isRepeat := c.seen[string(e.key)]; isRepeat || e.isAbsent() {
+			continue
+		}
+		c.seen[string(e.key)] = e.fingerprint()
+		switch {
+		case c.Shard && exists[i].isError("MOVED"):
+		case c.OnConflict == KeepTarget && string(exists[i].text) == "1":
+			c.result.Kept++
+		case e.problem != "":
+			c.addProblem(e.problem, e.key)
+		default:
+			chosen = append(chosen, e)
 		}
 	}
-	there, err := target.roundTrip([]byte("EXISTS"), key)
-	if err != nil {
+	return chosen
+}
+
+// verifySource reads the source again, and reports the keys that were added, changed or deleted since they were copied.
+func (c *copier) verifySource(ctx context.Context) error {
+	if err := c.forEachPage(ctx, c.From, c.verifyPage); err != nil {
 		return err
 	}
-	if string(there.text) == "1" {
-		n.Present++
-		return nil
+	for key, f := range c.seen {
+		if !f.isVerified && !endsSoon(f.end) {
+			c.addProblem(problemChanged, []byte(key))
+		}
 	}
-	args, size := [][]byte{[]byte(how[1]), key}, 0
-	for _, f := range fields.items {
-		args = append(args, f.text)
-		size += len(f.text)
-	}
-	if size > wire.ValueBytesMax {
-		n.countRefusal(string(errValueSize))
-		return nil
-	}
-	target.bufferCommand([]byte("MULTI"))
-	target.bufferCommand(args...)
-	answers := 3
-	if string(ttl) != "-1" {
-		target.bufferCommand([]byte("PEXPIRE"), key, ttl)
-		answers++
-	}
-	target.bufferCommand([]byte("EXEC"))
-	taken, err := target.readReplies(answers)
-	if err != nil {
-		return err
-	}
-	last := &taken[len(taken)-1]
-	if len(last.items) > 0 {
-		last = &last.items[0]
-	}
-	n.countReply(last)
 	return nil
 }
 
-func (n *Copied) countRefusal(reason string) {
-	n.Refused++
-	n.Reason = reason
+func (c *copier) verifyPage(source, _ *copyLink, keys [][]byte) error {
+	entries, err := source.readKeys(keys)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, e := range slices.DeleteFunc(entries, (*entry).isAbsent) {
+		f := c.seen[string(e.key)]
+		if !f.isVerified && f.hash != e.fingerprint().hash {
+			c.addProblem(problemChanged, e.key)
+		}
+		f.isVerified = true
+		c.seen[string(e.key)] = f
+	}
+	return err
 }
 
-func (n *Copied) countReply(r *reply) {
-	switch {
-	case r.kind == '-':
-		n.countRefusal(string(r.text))
-	case r.null:
-		n.Present++
-	default:
-		n.Copied++
-	}
-}
-
-// readReplies flushes the buffered commands and reads count replies.
-func (l *link) readReplies(count int) ([]reply, error) {
-	if err := l.w.Flush(); err != nil {
-		return nil, err
-	}
-	list := make([]reply, count)
-	for i := range list {
-		var err error
-		if list[i], err = l.readReply(0); err != nil {
-			return nil, err
+func (c *copier) deleteSurplus(target *copyLink) error {
+	surplus := slices.DeleteFunc(c.surplus, func(key []byte) bool { return c.seen[string(key)].isVerified })
+	for keys := range slices.Chunk(surplus, pageKeys) {
+		replies, err := target.exchange(commandForEach("DEL", keys))
+		if err != nil {
+			return err
+		}
+		for _, r := range replies {
+			if err := r.err(); err != nil {
+				return fmt.Errorf("%s: DEL: %w", target.addr, err)
+			}
+			c.result.Deleted++
 		}
 	}
-	return list, nil
+	return nil
 }
+
+// addProblem counts a key. c.mu is held.
+func (c *copier) addProblem(problem string, key []byte) {
+	find := func() int {
+		return slices.IndexFunc(c.result.Problems, func(p CopyProblem) bool { return p.Problem == problem })
+	}
+	if find() < 0 && len(c.result.Problems) >= problemsMax {
+		problem = "other problems"
+	}
+	if find() < 0 {
+		c.result.Problems = append(c.result.Problems, CopyProblem{Problem: problem})
+	}
+	p := &c.result.Problems[find()]
+	if p.Keys++; p.Keys <= examplesMax {
+		p.Examples = append(p.Examples, string(key))
+	}
+}
+
+func endsSoon(end time.Time) bool { return !end.IsZero() && time.Until(end) < expiryTolerance }

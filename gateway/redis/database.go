@@ -12,7 +12,7 @@ import (
 // database is the number that SELECT chooses. The cluster has one key space; see keyspace.QualifyKey.
 type database int
 
-var errReserved = unsupported("ERR the key is reserved for another database")
+var errReserved = unsupported{limitReservedKey, "ERR the key is reserved for another database"}
 
 // translateKeys returns ops with the keys of database d translated to their names in the cluster.
 func (d database) translateKeys(ops []*wire.KeyOp) ([]*wire.KeyOp, error) {

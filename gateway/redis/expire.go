@@ -33,7 +33,7 @@ func (l lifetime) setInOp(op *wire.KeyOp, command []byte, positive bool) error {
 	case n < math.MinInt64/unit || n < 1 && positive:
 		return refusal(invalid)
 	case n > lifetimeMaxMS/unit:
-		return unsupported(invalid)
+		return unsupported{limitTTL, invalid}
 	case n < 1:
 		op.DeadlineMs = 1 // any deadline in the past will do; 0 would mean no deadline
 	case strings.HasSuffix(l.option, "at"):

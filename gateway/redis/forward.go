@@ -52,10 +52,17 @@ func unmarshalBounded(b []byte, m proto.Message) error {
 	return nil
 }
 
-func handleBatonQuery(_ *conn, a [][]byte) (*task, error) {
+func handleBatonQuery(c *conn, a [][]byte) (*task, error) {
 	q := &wire.KeyQuery{}
 	if err := unmarshalBounded(a[1], q); err != nil {
 		return nil, err
+	}
+	for name, count := range q.GetRefusals() {
+		c.work += workCommand
+		c.s.refusals.add(name, uint64(count))
+	}
+	if len(q.GetRefusals()) > 0 {
+		return localTask(func(w *writer) { w.writeBulk(nil) }) // an empty answer
 	}
 	return agentTask(q.GetOps(), q.GetWorkMax(), nil)
 }

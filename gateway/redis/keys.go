@@ -44,7 +44,7 @@ func opTask(op *wire.KeyOp, reply func(*writer, *wire.KeyReply)) (*task, error) 
 // writeResultOrError writes r with reply, or its error.
 func (w *writer) writeResultOrError(r *wire.KeyReply, reply func(*writer, *wire.KeyReply)) {
 	if err := errorOf(r); err != nil {
-		w.writeError(err.Error())
+		w.writeFailure(err)
 		return
 	}
 	reply(w, r)
@@ -69,9 +69,9 @@ func errorOf(r *wire.KeyReply) error {
 	case wire.Code_OVERLOADED:
 		return errOverworked
 	case wire.Code_UNKNOWN_METHOD:
-		return unsupported("ERR this command runs when all nodes of the cluster have been upgraded")
+		return unsupported{limitOther, "ERR this command runs when all nodes of the cluster have been upgraded"}
 	}
-	return unsupported("ERR " + r.GetCode().Label())
+	return unsupported{limitOther, "ERR " + r.GetCode().Label()}
 }
 
 func writeNumber(w *writer, r *wire.KeyReply) { w.writeInteger(r.GetNumber()) }

@@ -197,18 +197,11 @@ func runScriptsOnDraft(calls []*scriptCall, r request) (*keyspace.Draft, error) 
 	for _, c := range calls {
 		u.runCPUWork(func() (work int) {
 			before := d.WorkUsed()
-			if c.transaction != nil {
-				work, err = c.transaction(d)
-			} else {
-				work = c.runAttempt(d)
-			}
+			work = c.runAttempt(d)
 			return work + int(d.WorkUsed()-before)
 		})
-		if bytes += len(c.reply); err == nil && (d.ExceededWorkLimit() || len(calls) > 1 && bytes > scriptReplyMax) {
-			err = errOverworked
-		}
-		if err != nil {
-			return nil, err
+		if bytes += len(c.reply); d.ExceededWorkLimit() || len(calls) > 1 && bytes > scriptReplyMax {
+			return nil, errOverworked
 		}
 	}
 	return d, nil

@@ -145,7 +145,7 @@ func TestLargeRepliesOfATransaction(t *testing.T) {
 	c := dial(t, addr)
 	for _, last := range []string{"SET last done", "EVAL return(redis.call('set',KEYS[1],'done')) 1 last"} {
 		c.talk("MULTI => +OK\nSET k " + strings.Repeat("v", 1000<<10) + " => +QUEUED" + strings.Repeat("\nGET k => +QUEUED", 40) +
-			"\n" + last + " => +QUEUED\nEXEC => -EXECABORT Transaction discarded because of: " + string(errOverworked) + "\nEXISTS k last => :0")
+			"\n" + last + " => +QUEUED\nEXEC => -EXECABORT Transaction discarded because of: " + errOverworked.text + "\nEXISTS k last => :0")
 	}
 }
 

@@ -204,7 +204,7 @@ func (c *conn) writeTaskReply(t *task) bool {
 			c.s.cfg.Log.Debug("a command's outcome is unknown", "client", c.RemoteAddr(), "err", t.err)
 			return false
 		}
-		c.out.writeError(why.Error())
+		c.out.writeFailure(why)
 	}
 	return true
 }
@@ -227,7 +227,7 @@ func (t *task) errorReply() error {
 		why = errCommandSize
 	}
 	if t.transaction {
-		return refusal("EXECABORT Transaction discarded because of: " + why.Error())
+		return discardedBecause(why)
 	}
 	return why
 }
@@ -240,7 +240,7 @@ const stepsBytesMax = 128 << 20
 func (c *conn) runStepOps(ops []*wire.KeyOp) ([]*wire.KeyReply, error) {
 	switch {
 	case len(c.out.b) > stepsBytesMax:
-		return nil, unsupported("ERR the reply is too large: use SCAN, and ask for fewer keys at a time")
+		return nil, unsupported{limitReplySize, "ERR the reply is too large: use SCAN, and ask for fewer keys at a time"}
 	case !c.chargeOutputMemory():
 		return nil, errEvicted
 	case !c.user.mayRunOps(ops):

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/store/keyspace"
@@ -72,7 +73,7 @@ func TestARefusedCommandLeavesItsBatch(t *testing.T) {
 		"INCR a",
 		"GET b",
 	)
-	for _, want := range []string{"+OK", "-" + string(errMemory), ":2", ":0", ":3", ":4", "nil"} {
+	for _, want := range []string{"+OK", "-" + errMemory.text, ":2", ":0", ":3", ":4", "nil"} {
 		if got := c.read(); got != want {
 			t.Errorf("got %s, want %s", got, want)
 		}
@@ -92,7 +93,7 @@ func TestTheWorkOfATransactionIsBounded(t *testing.T) {
 		c := dial(t, addr)
 		for command, want := range map[string]string{
 			"SCARD set":    "*[" + strings.Repeat(":60000 ", 100) + "+OK]",
-			"SMEMBERS set": "-EXECABORT Transaction discarded because of: " + string(errOverworked),
+			"SMEMBERS set": "-EXECABORT Transaction discarded because of: " + errOverworked.text,
 		} {
 			c.talk(
 				"MULTI => +OK\n" + strings.Repeat(
@@ -109,7 +110,7 @@ func TestTheWorkOfATransactionIsBounded(t *testing.T) {
 			}
 		}
 	}
-	if n := s.CommandsRefusedForCost(); n != 1 {
+	if n := s.Refusals(time.Time{})[limitWork]; n != 1 {
 		t.Errorf("%d commands count as refused", n)
 	}
 }

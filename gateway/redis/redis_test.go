@@ -974,70 +974,17 @@ func TestAgentSurvivesItsNodes(t *testing.T) {
 	dial(t, addr).talk("GET n => 1600")
 }
 
-func TestCopy(t *testing.T) {
-	_, from := start(t, Config{Backend: newMemory()})
-	_, to := start(t, Config{Backend: newMemory()})
-	c, d := dial(t, from), dial(t, to)
-	c.talk(
-		"SET sess:1 a EX 100 => +OK\nSET sess:2 b => +OK\nHSET sess:3 f v g w => :2\nEXPIRE sess:3 50 => :1\nSADD sess:5 a b => :2\nRPUSH sess:6 b a b => :3\nZADD sess:7 2.5 a 1 b => :2\nSET other c => +OK\nSET sess:4 old => +OK",
-	)
-	d.talk("SET sess:4 new => +OK")
-	n, err := CopyKeys(t.Context(), Remote{Addr: from}, Remote{Addr: to}, "sess:*", nil)
-	if err != nil || n != (Copied{Copied: 6, Present: 1}) {
-		t.Fatalf("%+v %v", n, err)
-	}
-	d.talk(
-		"MGET sess:1 sess:2 sess:4 other => *[a b new nil]\nTTL sess:1 => :100\nTTL sess:2 => :-1\nHGETALL sess:3 => *[f v g w]\nTTL sess:3 => :50\nSMEMBERS sess:5 => *[a b]\nTTL sess:5 => :-1\nLRANGE sess:6 0 9 => *[b a b]\nZRANGE sess:7 0 9 WITHSCORES => *[b 1 a 2.5]",
-	)
-}
-
-// A Redis may hold values that the cluster does not take. The others are copied.
-func TestCopyOfLargeValues(t *testing.T) {
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer l.Close()
-	large := strings.Repeat("v", commandBytesMax+1)
-	go func() {
-		c, err := l.Accept()
-		if err != nil {
-			return
-		}
-		defer c.Close()
-		for lines := bufio.NewScanner(c); lines.Scan(); {
-			switch lines.Text() {
-			case "PING":
-				_, _ = io.WriteString(c, "+PONG\r\n")
-			case "SCAN":
-				_, _ = io.WriteString(c, "*2\r\n$1\r\n0\r\n*2\r\n$1\r\na\r\n$1\r\nb\r\n")
-			case "PTTL":
-				_, _ = io.WriteString(c, ":-1\r\n")
-			case "GET":
-				_, _ = fmt.Fprintf(c, "$%d\r\n%s\r\n", len(large), large)
-				large = "small"
-			}
-		}
-	}()
-	_, to := start(t, Config{Backend: newMemory()})
-	n, err := CopyKeys(t.Context(), Remote{Addr: l.Addr().String()}, Remote{Addr: to}, "*", nil)
-	if err != nil || n != (Copied{Copied: 1, Refused: 1, Reason: string(errValueSize)}) {
-		t.Fatalf("%+v %v", n, err)
-	}
-	dial(t, to).talk("MGET a b => *[nil small]")
-}
-
 // Clients share connections, so a command that is too large must not end them. Nor may it
 // reach an agent's nodes, to which the agent would send it again and again.
 func TestLargeCommands(t *testing.T) {
 	_, addr := start(t, Config{Backend: refuseLarge{newMemory()}})
 	c := dial(t, addr)
 	mib := strings.Repeat("v", 1<<20)
-	c.talk("SET k " + mib + "v => " + string("-"+errValueSize))
-	c.talk("SET " + mib + " v => " + string("-"+errKeySize))
-	c.talk("MGET " + mib + strings.Repeat(" k", keysAtOnceMax) + " => " + string("-"+errKeySize))
+	c.talk("SET k " + mib + "v => " + "-" + errValueSize.text)
+	c.talk("SET " + mib + " v => " + "-" + errKeySize.text)
+	c.talk("MGET " + mib + strings.Repeat(" k", keysAtOnceMax) + " => " + "-" + errKeySize.text)
 	part := mib[:1<<19]
-	c.talk("HSET h" + strings.Repeat(" f "+part, 7) + " => " + string("-"+errCommandSize))
+	c.talk("HSET h" + strings.Repeat(" f "+part, 7) + " => " + "-" + errCommandSize.text)
 	c.talk("MULTI => +OK" + strings.Repeat("\nSET k "+part+" => +QUEUED", 5))
 	c.talk("SET k " + part + " => -ERR too many commands after MULTI")
 	c.talk("EXEC => -EXECABORT Transaction discarded because of previous errors.\nGET k => nil")

@@ -23,8 +23,8 @@ type request struct {
 var (
 	errLate       error = wire.Errorf(wire.Code_UNAVAILABLE, "the cluster has not answered in time")
 	errShutdown   error = wire.Errorf(wire.Code_SHUTTING_DOWN, "the node is shutting down")
-	errOverworked       = unsupported("ERR too much work at one time: send fewer commands together, or use smaller values")
-	errMemory           = refusal("OOM command not allowed when used memory > 'maxmemory'.")
+	errOverworked       = unsupported{limitWork, "ERR too much work at one time: send fewer commands together, or use smaller values"}
+	errMemory           = unsupported{limitBudget, "OOM command not allowed when used memory > 'maxmemory'."}
 )
 
 // canRetryInParts reports whether err means that nothing has changed, and that parts of the request
@@ -60,9 +60,6 @@ func (u *user) runRequest(r request) ([]*wire.KeyReply, error) {
 		case !keyspace.RefusedForCost(replies):
 			return replies, nil
 		case a.GetWork() > r.workMax || allowance == r.workMax:
-			if r.workMax == keyspace.WorkMax {
-				u.s.overworked.Add(1)
-			}
 			return nil, errOverworked
 		}
 		allowance = min(max(8*allowance, 2*a.GetWork()), r.workMax)

@@ -206,6 +206,8 @@ func (p *parser) copyArgs() [][]byte {
 type writer struct {
 	b     []byte
 	resp3 bool
+	// onUnsupported gets the unsupported errors of writeFailure.
+	onUnsupported func(unsupported)
 }
 
 func (w *writer) writeLine(kind byte, text string) {

@@ -24,7 +24,7 @@ func handleScan(_ *conn, a [][]byte) (*task, error) {
 	})
 }
 
-var errPatternSize = unsupported("ERR a pattern has at most " + strconv.Itoa(keyspace.PatternBytesMax) + " bytes")
+var errPatternSize = unsupported{limitPattern, "ERR a pattern has at most " + strconv.Itoa(keyspace.PatternBytesMax) + " bytes"}
 
 // parseScan parses cursor [MATCH pattern] [COUNT n] [TYPE kind]. The arguments of the operation are
 // the pattern and, if there is one, the type.

@@ -3,6 +3,7 @@ package redis
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"errors"
 	"math"
 	"runtime/debug"
@@ -25,6 +26,7 @@ type scriptCall struct {
 	keys, args  [][]byte
 	placed      [][]byte // the keys' names in the cluster
 	reply       []byte   // reply of the last attempt
+	aborted     error    // replaces the reply if that attempt was taken back
 
 	// The state of the running attempt:
 	draft *keyspace.Draft
@@ -32,7 +34,16 @@ type scriptCall struct {
 }
 
 // writeReply writes the script's reply to the client. It serves as task.reply.
-func (s *scriptCall) writeReply(w *writer, _ []*wire.KeyReply) { w.b = append(w.b, s.reply...) }
+func (s *scriptCall) writeReply(w *writer, _ []*wire.KeyReply) {
+	switch {
+	case s.aborted == nil:
+		w.b = append(w.b, s.reply...)
+	case s.transaction != nil:
+		w.writeFailure(discardedBecause(s.aborted))
+	default:
+		w.writeFailure(s.aborted)
+	}
+}
 
 // replyBytes returns the size of the reply; s may be nil.
 func (s *scriptCall) replyBytes() int {
@@ -45,32 +56,55 @@ func (s *scriptCall) replyBytes() int {
 // workScript is the work of preparing a run, and workStep that of a step of the interpreter.
 const workScript, workStep = 20_000, 50
 
-// runAttempt runs the script on a private copy of its keys, sets the reply and returns the
-// work. As in Redis, a failed script keeps its earlier changes.
+// runAttempt runs the script or transaction on a private copy of its keys, sets the reply and returns the work. As in Redis,
+// a script that fails keeps its earlier changes. One that is aborted for a reason that Redis does not have changes nothing.
 func (s *scriptCall) runAttempt(d *keyspace.Draft) (work int) {
-	w := &writer{resp3: s.resp3}
+	d.Try(func() bool {
+		s.reply = nil
+		if s.transaction != nil {
+			work, s.aborted = s.transaction(d)
+		} else {
+			work, s.aborted = s.runScript(d)
+		}
+		return s.aborted == nil
+	})
+	return work
+}
+
+// runScript sets the reply, or returns an unsupported error.
+func (s *scriptCall) runScript(d *keyspace.Draft) (work int, aborted error) {
 	defer func() {
 		if p := recover(); p != nil {
 			s.user.s.cfg.Log.Error("a script panicked", "panic", p, "stack", string(debug.Stack()))
-			w.b = []byte("-ERR the script failed in an unexpected way\r\n")
+			aborted = unsupported{lua.ReasonOther, "ERR the script failed in an unexpected way"}
 		}
-		s.draft, s.reply = nil, w.b // the reply may have to wait for its client
+		s.draft = nil // the reply may have to wait for its client
 	}()
 	s.draft, s.work = d, 0
+	w := &writer{resp3: s.resp3}
 	v, used, err := s.script.Run(s.globals())
-	if err == nil {
-		err = w.writeLuaValue(v, 0)
+	switch raised, _ := errors.AsType[*lua.Error](err); {
+	case raised == nil:
+		aborted = w.writeLuaValue(v, 0)
+	case raised.Reason != "":
+		aborted = unsupported{raised.Reason, scriptErrorText(raised)}
+	default:
+		w.writeError(scriptErrorText(raised))
 	}
-	if err != nil {
-		text := err.Error()
-		if raised := (*lua.Error)(nil); !errors.As(err, &raised) || !raised.IsReply() {
-			text = "ERR " + strings.TrimPrefix(text, "ERR ")
-		}
-		w.b = nil
-		w.writeError(sanitizeLine([]byte(text)))
-	}
-	return workScript + used.Steps*workStep + used.Bytes + s.work + len(s.args)*workArgument + len(w.b)*workResultByte
+	s.reply = w.b
+	return workScript + used.Steps*workStep + used.Bytes + s.work + len(s.args)*workArgument + len(w.b)*workResultByte, aborted
 }
+
+func scriptErrorText(e *lua.Error) string {
+	text := sanitizeLine([]byte(e.Error()))
+	if e.IsReply() {
+		return text
+	}
+	return "ERR " + strings.TrimPrefix(text, "ERR ")
+}
+
+// abortScript ends the running script.
+func abortScript(u unsupported) { lua.Abort(cmp.Or(u.name, lua.ReasonOther), "%s", u.text) }
 
 // workResultByte is the work that is charged for each byte of a script's result. A Lua value
 // may take as few as four bytes there.
@@ -88,7 +122,7 @@ func (s *scriptCall) globals() map[string]lua.Value {
 		return &lua.Func{Call: func(args []lua.Value) []lua.Value {
 			text, ok := lua.ValueAt(args, 0).(string)
 			if !ok || len(args) != 1 {
-				lua.Abort("redis.%s takes one string", name)
+				lua.Abort(lua.ReasonOther, "redis.%s takes one string", name)
 			}
 			s.spendWork(2 * len(text))
 			return []lua.Value{f(text)}
@@ -115,7 +149,7 @@ func (s *scriptCall) globals() map[string]lua.Value {
 
 func (s *scriptCall) sha1hex(args []lua.Value) []lua.Value {
 	if len(args) != 1 {
-		lua.Abort("redis.sha1hex takes one argument")
+		lua.Fail("redis.sha1hex takes one argument")
 	}
 	text, _ := lua.ToString(args[0]) // Redis treats other values as the empty string
 	s.spendWork(2 * len(text))
@@ -125,7 +159,7 @@ func (s *scriptCall) sha1hex(args []lua.Value) []lua.Value {
 // luaLogNoOp is redis.log, which writes nothing.
 func luaLogNoOp(args []lua.Value) []lua.Value {
 	if level, ok := lua.ValueAt(args, 0).(float64); !ok || level < 0 || level > 3 || len(args) < 2 {
-		lua.Abort("redis.log takes a level and a message")
+		lua.Abort(lua.ReasonOther, "redis.log takes a level and a message")
 	}
 	return nil
 }
@@ -133,7 +167,7 @@ func luaLogNoOp(args []lua.Value) []lua.Value {
 // luaErrorReply is redis.error_reply. A text of one word has no code, and gets ERR.
 func luaErrorReply(text string) lua.Value {
 	if strings.Contains(text, "\x00") {
-		lua.Abort("redis.error_reply takes no zero bytes")
+		lua.Abort(lua.ReasonOther, "redis.error_reply takes no zero bytes")
 	}
 	code, rest, ok := strings.Cut(strings.TrimPrefix(text, "-"), " ")
 	if !ok {
@@ -151,38 +185,40 @@ func singleFieldTable(field, text string) *lua.Table {
 // spendWork counts work of the commands that the script calls.
 func (s *scriptCall) spendWork(work int) {
 	if s.work += work; s.work > keyspace.WorkMax {
-		lua.Abort("the commands of the script read or write too much")
+		abortScript(errOverworked)
 	}
 }
 
 // keylessInScripts are the commands without a key that a script may call.
 var keylessInScripts = []string{"ping", "echo", "time", "publish", "spublish"}
 
+// neverInScripts are the commands that a script may not call in Redis either.
+var neverInScripts = strings.Fields("multi exec discard watch unwatch eval evalsha subscribe psubscribe ssubscribe auth hello quit")
+
+const notInScripts = "ERR This Redis command is not allowed from script"
+
 // callRedisCommand runs a Redis command for a script. It returns an error as a table with
 // the field err. An error that Redis would not return aborts the script.
 func (s *scriptCall) callRedisCommand(values []lua.Value) lua.Value {
 	s.spendWork(4*workCommand + len(s.placed)*10)
 	t, err := s.parseCommand(values)
-	if errors.As(err, new(refusal)) {
+	if err != nil {
+		if u, ok := errors.AsType[unsupported](err); ok {
+			abortScript(u)
+		}
 		return singleFieldTable("err", err.Error())
 	}
-	var replies []*wire.KeyReply
-	if err == nil {
-		replies = s.draft.RunOps(s.user.s.resolveDeadlines(t.ops))
-	}
+	replies := s.draft.RunOps(s.user.s.resolveDeadlines(t.ops))
 	for _, r := range replies {
-		if r.GetCode() != wire.Code_OK && r.GetCode() != wire.Code_BAD_REQUEST {
-			err = errorOf(r)
+		if u, ok := errorOf(r).(unsupported); ok {
+			abortScript(u)
 		}
 	}
-	if err != nil {
-		lua.Abort("%s", err)
-	}
-	w := &writer{}
+	w := &writer{onUnsupported: abortScript}
 	t.reply(w, replies)
 	r, err := (&link{r: bufio.NewReaderSize(bytes.NewReader(w.b), 1<<10)}).readReply(0)
 	if err != nil {
-		lua.Abort("%s", err)
+		lua.Abort(lua.ReasonOther, "%s", err)
 	}
 	return s.replyToLua(&r)
 }
@@ -206,11 +242,13 @@ func (s *scriptCall) parseCommand(values []lua.Value) (*task, error) {
 	}
 	switch cmd := lookupCommand(args[0]); {
 	case cmd == nil:
-		return nil, unsupported(unknownCommandError(args).Error())
+		return nil, unknownCommandError(args)
 	case !cmd.acceptsArgCount(len(args)):
 		return nil, refusal("ERR Wrong number of args calling Redis command from script")
-	case cmd.name == "watch" || cmd.keys == none && !slices.Contains(keylessInScripts, cmd.name):
-		return nil, unsupported("ERR This Redis command is not allowed from script")
+	case slices.Contains(neverInScripts, cmd.name):
+		return nil, refusal(notInScripts)
+	case cmd.keys == none && !slices.Contains(keylessInScripts, cmd.name):
+		return nil, unsupported{"command:" + cmd.name, notInScripts}
 	default:
 		t, err := (&conn{s: s.user.s, user: s.user, atomic: true, settings: settings{db: s.db}}).parseCommand(cmd, args)
 		if err != nil {
@@ -223,7 +261,7 @@ func (s *scriptCall) parseCommand(values []lua.Value) (*task, error) {
 // formatArgument returns a number as Redis passes it to a command.
 func formatArgument(n float64) string {
 	if n != n {
-		lua.Abort("the argument of a command is not a number (NaN)")
+		lua.Abort(lua.ReasonNumber, "the argument of a command is not a number (NaN)")
 	}
 	return formatScore(n)
 }
@@ -240,7 +278,7 @@ func (s *scriptCall) checkAllowed(t *task) error {
 		s.spendWork(len(s.placed) * 10)
 		for _, key := range keysOf(op) {
 			if t.err != nil || !slices.ContainsFunc(s.placed, func(k []byte) bool { return bytes.Equal(k, key) }) {
-				return unsupported("ERR Script attempted to access a key that is not in KEYS")
+				return unsupported{luaUndeclaredKey, "ERR Script attempted to access a key that is not in KEYS"}
 			}
 		}
 	}
@@ -277,7 +315,7 @@ const (
 	scriptDepthMax = 8
 )
 
-var errResultSize = unsupported("ERR the script's result is too large")
+var errResultSize = unsupported{limitReplySize, "ERR the script's result is too large"}
 
 // writeLuaValue writes the result of a script.
 func (w *writer) writeLuaValue(v lua.Value, depth int) error {
@@ -320,7 +358,7 @@ func (w *writer) writeLuaTable(t *lua.Table, depth int) error {
 	}
 	for _, field := range []string{"double", "big_number", "verbatim_string", "map", "set"} {
 		if t.Get(field) != nil {
-			return unsupported("ERR a result with the field " + field + " is not supported")
+			return unsupported{lua.ReasonOther, "ERR a result with the field " + field + " is not supported"}
 		}
 	}
 	count := 0

@@ -55,6 +55,8 @@ func runTogether(jobs []*scriptJob) (replies []string) {
 	for _, j := range jobs {
 		if err := (<-j.result).err; err != nil {
 			replies = append(replies, "-"+err.Error())
+		} else if err := j.calls[0].aborted; err != nil {
+			replies = append(replies, "-"+err.Error())
 		} else {
 			replies = append(replies, strings.TrimSpace(string(j.calls[0].reply)))
 		}
@@ -189,7 +191,7 @@ func TestScriptsReadAndWriteSoMuch(t *testing.T) {
 	c.do("HSET", "h", "large", large, "7", "v")
 	for _, command := range []string{`'GET', KEYS[1]`, `'SET', KEYS[1], ARGV[1]`, `'HSET', KEYS[2], '7', 1`} {
 		script := `for i = 1, 200 do pcall(redis.call, ` + command + `) end return redis.call(` + command + `)`
-		if got := c.do("EVAL", script, "2", "s", "h", large); got != "-"+string(errOverworked) && got != "-"+string(errCommandSize) {
+		if got := c.do("EVAL", script, "2", "s", "h", large); got != "-"+errOverworked.text && got != "-"+errCommandSize.text {
 			t.Errorf("%s: %.100s", command, got)
 		}
 	}
@@ -330,7 +332,7 @@ func TestLargeScripts(t *testing.T) {
 			}
 		}
 	}
-	if got := c.do("EVAL", `for i = 1, 5000 do redis.call('INCR', KEYS[1]) end`, "1", "n"); got != string("-"+errCommandSize) {
+	if got := c.do("EVAL", `for i = 1, 5000 do redis.call('INCR', KEYS[1]) end`, "1", "n"); got != "-"+errCommandSize.text {
 		t.Error(got)
 	}
 }
@@ -353,7 +355,7 @@ func TestScriptsWithoutSpace(t *testing.T) {
 	} {
 		jobs = append(jobs, newJob(t, s, source, "3", "old", "new", "n", large))
 	}
-	if got, want := runTogether(jobs), []string{":2", "-" + string(errMemory), "$-1", ":3"}; !slices.Equal(got, want) {
+	if got, want := runTogether(jobs), []string{":2", "-" + errMemory.text, "$-1", ":3"}; !slices.Equal(got, want) {
 		t.Errorf("the scripts answer %.100q, want %q", got, want)
 	}
 	c.talk("GET old => v\nGET n => 3")
@@ -361,7 +363,7 @@ func TestScriptsWithoutSpace(t *testing.T) {
 	c.do("MULTI")
 	c.do("SET", "new", large)
 	c.do("DEL", "old")
-	if got, want := c.do("EXEC"), "-EXECABORT Transaction discarded because of: "+string(errMemory); got != want {
+	if got, want := c.do("EXEC"), "-EXECABORT Transaction discarded because of: "+errMemory.text; got != want {
 		t.Errorf("EXEC answers %s, want %s", got, want)
 	}
 	c.talk("GET old => v")

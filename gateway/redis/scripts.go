@@ -1,6 +1,7 @@
 package redis
 
 import (
+	"bytes"
 	"crypto/sha1" //nolint:gosec // Redis identifies scripts by SHA-1
 	"encoding/hex"
 	"regexp"
@@ -49,7 +50,14 @@ func (s *scripts) compileAndCache(text []byte) (*script, string, error) {
 	}
 	parsed, err := lua.Parse(string(text))
 	if err != nil {
-		return nil, "", refusal("ERR Error compiling script (new function): " + sanitizeLine([]byte(err.Error())))
+		why := "ERR Error compiling script (new function): " + sanitizeLine([]byte(err.Error()))
+		switch {
+		case len(text) > lua.SourceBytesMax:
+			return nil, "", unsupported{limitScriptSize, why}
+		case bytes.HasPrefix(text, []byte("#!")): // the flags of Redis 7
+			return nil, "", unsupported{lua.ReasonSyntax, why}
+		}
+		return nil, "", refusal(why)
 	}
 	added := &script{Script: parsed, deleteIf: deleteIfPattern.Match(text)}
 	s.mu.Lock()

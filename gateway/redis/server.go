@@ -68,13 +68,13 @@ type Server struct {
 	refused atomic.Uint64
 	// failed counts the commands that the node or the cluster refused, or whose outcome is unknown.
 	failed atomic.Uint64
-	// commandCount counts all commands, overworked the commands that needed too much work, and paced
-	// the nanoseconds that requests were delayed.
-	commandCount, overworked, paced atomic.Int64
-	warnedHTTP                      rate.Sometimes
-	started                         time.Time
-	ctx                             context.Context // ends at Close
-	stop                            context.CancelFunc
+	// commandCount counts all commands, and paced the nanoseconds that requests were delayed.
+	commandCount, paced atomic.Int64
+	refusals            refusalLog
+	warnedHTTP          rate.Sometimes
+	started             time.Time
+	ctx                 context.Context // ends at Close
+	stop                context.CancelFunc
 	// draining is set once clients are redirected to another node.
 	draining atomic.Pointer[drain]
 	// closeBy is the end of a drain, during which idle connections are closed; nil before a drain.
@@ -126,7 +126,10 @@ func New(cfg Config) *Server {
 	s.started, s.warnedHTTP.Interval = time.Now(), time.Minute
 	s.ctx, s.stop = context.WithCancel(context.Background())
 	s.writer.backend = cfg.Backend
-	s.agent, _ = cfg.Backend.(*Agent)
+	s.refusals = refusalLog{names: refusalNames(), log: cfg.Log, now: cfg.Now, byName: map[string]refusalCount{}}
+	if s.agent, _ = cfg.Backend.(*Agent); s.agent != nil {
+		s.wg.Go(s.reportRefusals)
+	}
 	if cfg.Subscribers == nil {
 		s.cfg.Subscribers, s.cfg.Channels = s.CountSubscribers, s.SubscribedChannels
 	}
@@ -164,6 +167,7 @@ func (s *Server) Serve(l net.Listener) error {
 // startConn serves a connection on a goroutine of its own.
 func (s *Server) startConn(nc net.Conn) {
 	c := &conn{s: s, id: s.ids.Add(1), Conn: nc, since: time.Now(), batchMax: pendingMax}
+	c.out.onUnsupported = func(u unsupported) { s.refusals.add(u.name, 1) }
 	if !c.countAsUnauthenticated() {
 		_ = nc.Close()
 		return
@@ -226,9 +230,6 @@ func (s *Server) ClientsRefused() uint64 { return s.refused.Load() }
 func (s *Server) CommandCounts() (all, failed uint64) {
 	return uint64(s.commandCount.Load()), s.failed.Load()
 }
-
-// CommandsRefusedForCost returns how many commands were refused because they needed too much work.
-func (s *Server) CommandsRefusedForCost() uint64 { return uint64(s.overworked.Load()) }
 
 // TotalPacingDelay returns the total time for which requests were delayed because their
 // users exceeded their shares.

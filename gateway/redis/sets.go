@@ -77,7 +77,7 @@ func handleSPop(_ *conn, a [][]byte) (*task, error) {
 
 func handleSRandMember(_ *conn, a [][]byte) (*task, error) {
 	if n, _ := parseInteger(a[len(a)-1]); len(a) == 3 && n < 0 {
-		return nil, unsupported("ERR a negative count is not supported")
+		return nil, unsupported{"command:srandmember", "ERR a negative count is not supported"}
 	}
 	count, one, err := parseMemberCount(a)
 	if err != nil {
@@ -111,7 +111,7 @@ func scanMembersHandler(list wire.KeyOpKind, items int, reply func(*writer, *wir
 		return opTask(every.Op(list, a[1], 0), func(w *writer, r *wire.KeyReply) {
 			found, ok := filterMatching(string(op.GetArgs()[0]), r.GetItems(), items)
 			if !ok {
-				w.writeError("ERR the pattern is too long for a value of this size")
+				w.writeFailure(unsupported{limitPattern, "ERR the pattern is too long for a value of this size"})
 				return
 			}
 			w.writeArrayHeader(2)

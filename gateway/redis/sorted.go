@@ -125,7 +125,7 @@ func handleZAdd(_ *conn, a [][]byte) (*task, error) {
 			return nil, err
 		}
 		if f == 0 && math.Signbit(f) && op.GetFlags()&keyspace.ScoreAdd != 0 {
-			return nil, unsupported("ERR an increment of -0 is not supported")
+			return nil, unsupported{"command:zadd", "ERR an increment of -0 is not supported"}
 		}
 		op.Args = append(op.Args, keyspace.PackScore(f), pairs[i+1])
 	}
@@ -160,7 +160,7 @@ func zrangeHandler(byScore, reverse bool) func(*conn, [][]byte) (*task, error) {
 				limited, limit = r.Last != -1, indexRange(r.First, r.Last)
 				i += 2
 			case option == "bylex" && !named:
-				return nil, unsupported("ERR BYLEX is not supported")
+				return nil, unsupported{"command:zrange", "ERR BYLEX is not supported"}
 			case option == "byscore" && !named:
 				byScore = true
 			case option == "rev" && !named:

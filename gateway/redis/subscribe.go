@@ -36,9 +36,9 @@ func handleSubscribe(c *conn, a [][]byte) (*task, error) {
 	kind, names := strings.ToLower(string(a[0])), a[1:]
 	switch {
 	case c.sub.subscriptionCount()+len(names) > subscriptionsMax:
-		return nil, unsupported("ERR too many subscriptions")
+		return nil, unsupported{limitSubscriptions, "ERR too many subscriptions"}
 	case kind == "psubscribe" && !c.user.audience.hasCapacityForPatterns(names):
-		return nil, unsupported("ERR the user has too many patterns, or too long ones")
+		return nil, unsupported{limitSubscriptions, "ERR the user has too many patterns, or too long ones"}
 	}
 	for _, name := range names {
 		switch {

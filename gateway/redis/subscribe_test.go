@@ -89,7 +89,7 @@ func TestPatternsMeetNoShardedChannel(t *testing.T) {
 	c, d := dial(t, addr), dial(t, addr)
 	c.talk("SSUBSCRIBE a => *[ssubscribe a :1]\nPSUBSCRIBE * => *[psubscribe * :1]\nSUNSUBSCRIBE b => *[sunsubscribe b :1]")
 	d.talk("PUBSUB CHANNELS * => *[]\nSPUBLISH b x => :0\nPUBLISH a x => :1")
-	d.talk("PUBSUB CHANNELS " + strings.Repeat("?", wire.KeyBytesMax+1) + " => -" + string(errKeySize))
+	d.talk("PUBSUB CHANNELS " + strings.Repeat("?", wire.KeyBytesMax+1) + " => -" + errKeySize.text)
 	if got, want := c.read(), "*[pmessage * a x]"; got != want {
 		t.Errorf("got %s, want %s", got, want)
 	}

@@ -16,7 +16,7 @@ type tracking struct {
 	caching bool // the client will cache the reply to the next command or transaction
 }
 
-var errTracking = unsupported(
+var errTracking = refusal(
 	"ERR client-side caching is not supported: turn it off in the client, for example with DisableCache in rueidis and valkey-go",
 )
 

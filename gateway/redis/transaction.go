@@ -1,6 +1,8 @@
 package redis
 
 import (
+	"errors"
+	"fmt"
 	"slices"
 	"strings"
 
@@ -47,9 +49,9 @@ func (tx *transaction) enqueue(cmd *command, args [][]byte) error {
 	size := commandBytes(args)
 	switch {
 	case slices.Contains(unqueuedCommands, cmd.name):
-		return unsupported("ERR " + strings.ToUpper(cmd.name) + " is not allowed after MULTI")
+		return unsupported{"command:" + cmd.name, "ERR " + strings.ToUpper(cmd.name) + " is not allowed after MULTI"}
 	case len(tx.queued) >= queuedMax || tx.queuedBytes+size > opsBytesMax:
-		return unsupported("ERR too many commands after MULTI")
+		return unsupported{limitCommandSize, "ERR too many commands after MULTI"}
 	}
 	tx.queued, tx.queuedBytes = append(tx.queued, queuedCommand{cmd, args}), tx.queuedBytes+size
 	return nil
@@ -62,7 +64,7 @@ func handleWatch(c *conn, a [][]byte) (*task, error) {
 	case c.tx.open:
 		return nil, refusal("ERR WATCH inside MULTI is not allowed")
 	case len(c.tx.watched)+len(a)-1 > queuedMax:
-		return nil, unsupported("ERR too many watched keys")
+		return nil, unsupported{limitCommandSize, "ERR too many watched keys"}
 	}
 	t := &task{
 		alone: true,           // the revision must follow all earlier writes
@@ -119,7 +121,7 @@ func handleExec(c *conn, _ [][]byte) (*task, error) {
 	}
 	if c.settings != before {
 		t.after = func(c *conn) {
-			if !ran {
+			if !ran || t.script != nil && t.script.aborted != nil {
 				c.setSettings(before)
 			}
 		}
@@ -142,6 +144,10 @@ func handleExec(c *conn, _ [][]byte) (*task, error) {
 	return t, nil
 }
 
+func discardedBecause(why error) error {
+	return fmt.Errorf("EXECABORT Transaction discarded because of: %w", why)
+}
+
 // transactionWorkMax bounds the gateway's own work for the commands of a transaction, such as
 // compiling scripts, and transactionBytesMax their replies that need no answer of the cluster.
 const (
@@ -158,6 +164,9 @@ func (c *conn) parseQueued(commands []queuedCommand, t *task) []*task {
 		q, err := c.parseCommand(cmd.command, cmd.args)
 		if err != nil {
 			q = errorTask(err)
+		}
+		if errors.As(err, new(unsupported)) {
+			q.err = err
 		}
 		queued[i], t.ops, t.size = q, append(t.ops, q.ops...), t.size+q.size-min(q.size, commandBytes(cmd.args))
 		if c.tracking.caching {
@@ -178,7 +187,7 @@ func (c *conn) parseQueued(commands []queuedCommand, t *task) []*task {
 // run scripts.
 func (c *conn) runTransactionOnDraft(t *task, watched []*wire.KeyOp, queued []*task) {
 	if slices.ContainsFunc(t.ops, affectsAllKeys) {
-		t.err = unsupported("ERR a command for all keys beside a script")
+		t.err = unsupported{"command:exec", "ERR a command for all keys beside a script"}
 		return
 	}
 	call := &scriptCall{user: c.user, resp3: c.resp3}
@@ -199,16 +208,19 @@ func (c *conn) runTransactionOnDraft(t *task, watched []*wire.KeyOp, queued []*t
 				if work += q.script.runAttempt(d) + len(q.script.reply); work > transactionWorkMax {
 					return work, errOverworked
 				}
+				if q.script.aborted != nil {
+					return work, q.script.aborted
+				}
 				replies = append(replies, make([]*wire.KeyReply, len(q.ops))...) // placeholders: the command has a reply of its own
 			}
 		}
 		if d.ExceededWorkLimit() {
 			return work, errOverworked
 		}
-		w := &writer{resp3: call.resp3}
+		w := &writer{resp3: call.resp3, onUnsupported: func(u unsupported) { err = u }}
 		reply(w, replies)
 		call.reply = w.b
-		return work, nil
+		return work, err
 	}
 	t.script, t.reply = call, call.writeReply
 }

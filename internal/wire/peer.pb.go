@@ -4112,7 +4112,8 @@ func (x *KeyQueryReq) GetTerm() uint64 {
 type KeyQuery struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Ops           []*KeyOp               `protobuf:"bytes,1,rep,name=ops,proto3" json:"ops,omitempty"`
-	WorkMax       uint64                 `protobuf:"varint,2,opt,name=work_max,json=workMax,proto3" json:"work_max,omitempty"` // see KeyWrite
+	WorkMax       uint64                 `protobuf:"varint,2,opt,name=work_max,json=workMax,proto3" json:"work_max,omitempty"`                                                              // see KeyWrite
+	Refusals      map[string]uint32      `protobuf:"bytes,3,rep,name=refusals,proto3" json:"refusals,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"` // in place of ops: how often an agent has refused each command, function or limit
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4154,6 +4155,13 @@ func (x *KeyQuery) GetWorkMax() uint64 {
 		return x.WorkMax
 	}
 	return 0
+}
+
+func (x *KeyQuery) GetRefusals() map[string]uint32 {
+	if x != nil {
+		return x.Refusals
+	}
+	return nil
 }
 
 // AgentAnswer is a node's reply to a query or write that an agent has sent to its Redis port.
@@ -5155,10 +5163,14 @@ const file_wire_peer_proto_rawDesc = "" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\"T\n" +
 	"\vKeyQueryReq\x121\n" +
 	"\aqueries\x18\x01 \x03(\v2\x17.baton.wire.v1.KeyQueryR\aqueries\x12\x12\n" +
-	"\x04term\x18\x02 \x01(\x04R\x04term\"M\n" +
+	"\x04term\x18\x02 \x01(\x04R\x04term\"\xcd\x01\n" +
 	"\bKeyQuery\x12&\n" +
 	"\x03ops\x18\x01 \x03(\v2\x14.baton.wire.v1.KeyOpR\x03ops\x12\x19\n" +
-	"\bwork_max\x18\x02 \x01(\x04R\aworkMax\"U\n" +
+	"\bwork_max\x18\x02 \x01(\x04R\aworkMax\x12A\n" +
+	"\brefusals\x18\x03 \x03(\v2%.baton.wire.v1.KeyQuery.RefusalsEntryR\brefusals\x1a;\n" +
+	"\rRefusalsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\rR\x05value:\x028\x01\"U\n" +
 	"\vAgentAnswer\x120\n" +
 	"\x06answer\x18\x01 \x01(\v2\x18.baton.wire.v1.KeyAnswerR\x06answer\x12\x14\n" +
 	"\x05paced\x18\x02 \x01(\bR\x05paced\"B\n" +
@@ -5226,7 +5238,7 @@ const file_wire_peer_proto_rawDesc = "" +
 	"\rVERDICT_DEFER\x10\x02B.Z,github.com/baton-cluster/baton/internal/wireb\x06proto3"
 
 var file_wire_peer_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_wire_peer_proto_msgTypes = make([]protoimpl.MessageInfo, 75)
+var file_wire_peer_proto_msgTypes = make([]protoimpl.MessageInfo, 76)
 var file_wire_peer_proto_goTypes = []any{
 	(Verdict)(0),            // 0: baton.wire.v1.Verdict
 	(*PeerHello)(nil),       // 1: baton.wire.v1.PeerHello
@@ -5304,88 +5316,90 @@ var file_wire_peer_proto_goTypes = []any{
 	(*NodeCall)(nil),        // 73: baton.wire.v1.NodeCall
 	(*ExternalCaller)(nil),  // 74: baton.wire.v1.ExternalCaller
 	(*CallResp)(nil),        // 75: baton.wire.v1.CallResp
-	(Code)(0),               // 76: baton.wire.v1.Code
-	(*Command)(nil),         // 77: baton.wire.v1.Command
-	(*Result)(nil),          // 78: baton.wire.v1.Result
-	(*Migration)(nil),       // 79: baton.wire.v1.Migration
-	(*PlannedMove)(nil),     // 80: baton.wire.v1.PlannedMove
-	(*Endpoint)(nil),        // 81: baton.wire.v1.Endpoint
-	(*MoveIdle)(nil),        // 82: baton.wire.v1.MoveIdle
-	(*AttemptRef)(nil),      // 83: baton.wire.v1.AttemptRef
-	(*Location)(nil),        // 84: baton.wire.v1.Location
-	(Permission)(0),         // 85: baton.wire.v1.Permission
-	(*Login)(nil),           // 86: baton.wire.v1.Login
-	(*BatchedPivot)(nil),    // 87: baton.wire.v1.BatchedPivot
-	(*Owner)(nil),           // 88: baton.wire.v1.Owner
-	(Reason)(0),             // 89: baton.wire.v1.Reason
-	(*Succession)(nil),      // 90: baton.wire.v1.Succession
-	(*ReadMarker)(nil),      // 91: baton.wire.v1.ReadMarker
-	(*KeyOp)(nil),           // 92: baton.wire.v1.KeyOp
-	(*KeyAnswer)(nil),       // 93: baton.wire.v1.KeyAnswer
-	(*KeyedCall)(nil),       // 94: baton.wire.v1.KeyedCall
-	(*Grant)(nil),           // 95: baton.wire.v1.Grant
-	(*Reply)(nil),           // 96: baton.wire.v1.Reply
+	nil,                     // 76: baton.wire.v1.KeyQuery.RefusalsEntry
+	(Code)(0),               // 77: baton.wire.v1.Code
+	(*Command)(nil),         // 78: baton.wire.v1.Command
+	(*Result)(nil),          // 79: baton.wire.v1.Result
+	(*Migration)(nil),       // 80: baton.wire.v1.Migration
+	(*PlannedMove)(nil),     // 81: baton.wire.v1.PlannedMove
+	(*Endpoint)(nil),        // 82: baton.wire.v1.Endpoint
+	(*MoveIdle)(nil),        // 83: baton.wire.v1.MoveIdle
+	(*AttemptRef)(nil),      // 84: baton.wire.v1.AttemptRef
+	(*Location)(nil),        // 85: baton.wire.v1.Location
+	(Permission)(0),         // 86: baton.wire.v1.Permission
+	(*Login)(nil),           // 87: baton.wire.v1.Login
+	(*BatchedPivot)(nil),    // 88: baton.wire.v1.BatchedPivot
+	(*Owner)(nil),           // 89: baton.wire.v1.Owner
+	(Reason)(0),             // 90: baton.wire.v1.Reason
+	(*Succession)(nil),      // 91: baton.wire.v1.Succession
+	(*ReadMarker)(nil),      // 92: baton.wire.v1.ReadMarker
+	(*KeyOp)(nil),           // 93: baton.wire.v1.KeyOp
+	(*KeyAnswer)(nil),       // 94: baton.wire.v1.KeyAnswer
+	(*KeyedCall)(nil),       // 95: baton.wire.v1.KeyedCall
+	(*Grant)(nil),           // 96: baton.wire.v1.Grant
+	(*Reply)(nil),           // 97: baton.wire.v1.Reply
 }
 var file_wire_peer_proto_depIdxs = []int32{
-	76, // 0: baton.wire.v1.PeerHello.refused:type_name -> baton.wire.v1.Code
+	77, // 0: baton.wire.v1.PeerHello.refused:type_name -> baton.wire.v1.Code
 	4,  // 1: baton.wire.v1.PeerFrame.call:type_name -> baton.wire.v1.PeerCall
 	5,  // 2: baton.wire.v1.PeerFrame.answer:type_name -> baton.wire.v1.PeerAnswer
 	6,  // 3: baton.wire.v1.PeerFrame.cancel:type_name -> baton.wire.v1.PeerCancel
-	76, // 4: baton.wire.v1.PeerAnswer.code:type_name -> baton.wire.v1.Code
-	77, // 5: baton.wire.v1.ProposeReq.commands:type_name -> baton.wire.v1.Command
-	78, // 6: baton.wire.v1.ProposeResp.results:type_name -> baton.wire.v1.Result
-	77, // 7: baton.wire.v1.AddCellResp.commands:type_name -> baton.wire.v1.Command
-	79, // 8: baton.wire.v1.PrepareReq.migration:type_name -> baton.wire.v1.Migration
-	80, // 9: baton.wire.v1.PrepareReq.batch:type_name -> baton.wire.v1.PlannedMove
-	79, // 10: baton.wire.v1.InviteReq.migration:type_name -> baton.wire.v1.Migration
-	81, // 11: baton.wire.v1.InviteReq.endpoint:type_name -> baton.wire.v1.Endpoint
-	80, // 12: baton.wire.v1.InviteReq.batch:type_name -> baton.wire.v1.PlannedMove
-	79, // 13: baton.wire.v1.SendSessionReq.migration:type_name -> baton.wire.v1.Migration
-	80, // 14: baton.wire.v1.SendSessionReq.batch:type_name -> baton.wire.v1.PlannedMove
-	79, // 15: baton.wire.v1.SendSessionResp.migration:type_name -> baton.wire.v1.Migration
+	77, // 4: baton.wire.v1.PeerAnswer.code:type_name -> baton.wire.v1.Code
+	78, // 5: baton.wire.v1.ProposeReq.commands:type_name -> baton.wire.v1.Command
+	79, // 6: baton.wire.v1.ProposeResp.results:type_name -> baton.wire.v1.Result
+	78, // 7: baton.wire.v1.AddCellResp.commands:type_name -> baton.wire.v1.Command
+	80, // 8: baton.wire.v1.PrepareReq.migration:type_name -> baton.wire.v1.Migration
+	81, // 9: baton.wire.v1.PrepareReq.batch:type_name -> baton.wire.v1.PlannedMove
+	80, // 10: baton.wire.v1.InviteReq.migration:type_name -> baton.wire.v1.Migration
+	82, // 11: baton.wire.v1.InviteReq.endpoint:type_name -> baton.wire.v1.Endpoint
+	81, // 12: baton.wire.v1.InviteReq.batch:type_name -> baton.wire.v1.PlannedMove
+	80, // 13: baton.wire.v1.SendSessionReq.migration:type_name -> baton.wire.v1.Migration
+	81, // 14: baton.wire.v1.SendSessionReq.batch:type_name -> baton.wire.v1.PlannedMove
+	80, // 15: baton.wire.v1.SendSessionResp.migration:type_name -> baton.wire.v1.Migration
 	41, // 16: baton.wire.v1.SendSessionResp.connections:type_name -> baton.wire.v1.Connection
-	79, // 17: baton.wire.v1.TransferResp.migration:type_name -> baton.wire.v1.Migration
-	76, // 18: baton.wire.v1.TransferResp.code:type_name -> baton.wire.v1.Code
-	82, // 19: baton.wire.v1.MoveIdleReq.batch:type_name -> baton.wire.v1.MoveIdle
-	83, // 20: baton.wire.v1.LocateReq.attempt:type_name -> baton.wire.v1.AttemptRef
-	84, // 21: baton.wire.v1.LocateResp.location:type_name -> baton.wire.v1.Location
-	85, // 22: baton.wire.v1.LoginReq.needs:type_name -> baton.wire.v1.Permission
-	84, // 23: baton.wire.v1.LoginResp.location:type_name -> baton.wire.v1.Location
-	86, // 24: baton.wire.v1.LoginResp.login:type_name -> baton.wire.v1.Login
+	80, // 17: baton.wire.v1.TransferResp.migration:type_name -> baton.wire.v1.Migration
+	77, // 18: baton.wire.v1.TransferResp.code:type_name -> baton.wire.v1.Code
+	83, // 19: baton.wire.v1.MoveIdleReq.batch:type_name -> baton.wire.v1.MoveIdle
+	84, // 20: baton.wire.v1.LocateReq.attempt:type_name -> baton.wire.v1.AttemptRef
+	85, // 21: baton.wire.v1.LocateResp.location:type_name -> baton.wire.v1.Location
+	86, // 22: baton.wire.v1.LoginReq.needs:type_name -> baton.wire.v1.Permission
+	85, // 23: baton.wire.v1.LoginResp.location:type_name -> baton.wire.v1.Location
+	87, // 24: baton.wire.v1.LoginResp.login:type_name -> baton.wire.v1.Login
 	42, // 25: baton.wire.v1.ConnectionState.cursors:type_name -> baton.wire.v1.Cursor
 	41, // 26: baton.wire.v1.ConnectionState.connections:type_name -> baton.wire.v1.Connection
 	40, // 27: baton.wire.v1.ConnectionState.batch:type_name -> baton.wire.v1.BatchedState
-	87, // 28: baton.wire.v1.BatchedState.pivot:type_name -> baton.wire.v1.BatchedPivot
+	88, // 28: baton.wire.v1.BatchedState.pivot:type_name -> baton.wire.v1.BatchedPivot
 	43, // 29: baton.wire.v1.Connection.transport:type_name -> baton.wire.v1.Transport
-	88, // 30: baton.wire.v1.MoveOffer.source:type_name -> baton.wire.v1.Owner
-	88, // 31: baton.wire.v1.MoveOffer.target:type_name -> baton.wire.v1.Owner
-	89, // 32: baton.wire.v1.MoveOffer.reason:type_name -> baton.wire.v1.Reason
+	89, // 30: baton.wire.v1.MoveOffer.source:type_name -> baton.wire.v1.Owner
+	89, // 31: baton.wire.v1.MoveOffer.target:type_name -> baton.wire.v1.Owner
+	90, // 32: baton.wire.v1.MoveOffer.reason:type_name -> baton.wire.v1.Reason
 	0,  // 33: baton.wire.v1.MoveAnswer.verdict:type_name -> baton.wire.v1.Verdict
 	46, // 34: baton.wire.v1.ConfirmReq.offers:type_name -> baton.wire.v1.MoveOffer
 	47, // 35: baton.wire.v1.ConfirmResp.answers:type_name -> baton.wire.v1.MoveAnswer
-	76, // 36: baton.wire.v1.RenewResp.code:type_name -> baton.wire.v1.Code
-	76, // 37: baton.wire.v1.EnrolResp.code:type_name -> baton.wire.v1.Code
-	90, // 38: baton.wire.v1.EnrolResp.succession:type_name -> baton.wire.v1.Succession
-	91, // 39: baton.wire.v1.MarkerReq.marker:type_name -> baton.wire.v1.ReadMarker
-	78, // 40: baton.wire.v1.MarkerResp.result:type_name -> baton.wire.v1.Result
+	77, // 36: baton.wire.v1.RenewResp.code:type_name -> baton.wire.v1.Code
+	77, // 37: baton.wire.v1.EnrolResp.code:type_name -> baton.wire.v1.Code
+	91, // 38: baton.wire.v1.EnrolResp.succession:type_name -> baton.wire.v1.Succession
+	92, // 39: baton.wire.v1.MarkerReq.marker:type_name -> baton.wire.v1.ReadMarker
+	79, // 40: baton.wire.v1.MarkerResp.result:type_name -> baton.wire.v1.Result
 	66, // 41: baton.wire.v1.KeyQueryReq.queries:type_name -> baton.wire.v1.KeyQuery
-	92, // 42: baton.wire.v1.KeyQuery.ops:type_name -> baton.wire.v1.KeyOp
-	93, // 43: baton.wire.v1.AgentAnswer.answer:type_name -> baton.wire.v1.KeyAnswer
-	93, // 44: baton.wire.v1.KeyQueryResp.answers:type_name -> baton.wire.v1.KeyAnswer
-	73, // 45: baton.wire.v1.CallReq.calls:type_name -> baton.wire.v1.NodeCall
-	73, // 46: baton.wire.v1.CallReq.query:type_name -> baton.wire.v1.NodeCall
-	94, // 47: baton.wire.v1.CallReq.close_key:type_name -> baton.wire.v1.KeyedCall
-	71, // 48: baton.wire.v1.DetourReq.call:type_name -> baton.wire.v1.CallReq
-	74, // 49: baton.wire.v1.NodeCall.caller:type_name -> baton.wire.v1.ExternalCaller
-	85, // 50: baton.wire.v1.ExternalCaller.permission:type_name -> baton.wire.v1.Permission
-	95, // 51: baton.wire.v1.ExternalCaller.grant:type_name -> baton.wire.v1.Grant
-	96, // 52: baton.wire.v1.CallResp.replies:type_name -> baton.wire.v1.Reply
-	96, // 53: baton.wire.v1.CallResp.refusal:type_name -> baton.wire.v1.Reply
-	54, // [54:54] is the sub-list for method output_type
-	54, // [54:54] is the sub-list for method input_type
-	54, // [54:54] is the sub-list for extension type_name
-	54, // [54:54] is the sub-list for extension extendee
-	0,  // [0:54] is the sub-list for field type_name
+	93, // 42: baton.wire.v1.KeyQuery.ops:type_name -> baton.wire.v1.KeyOp
+	76, // 43: baton.wire.v1.KeyQuery.refusals:type_name -> baton.wire.v1.KeyQuery.RefusalsEntry
+	94, // 44: baton.wire.v1.AgentAnswer.answer:type_name -> baton.wire.v1.KeyAnswer
+	94, // 45: baton.wire.v1.KeyQueryResp.answers:type_name -> baton.wire.v1.KeyAnswer
+	73, // 46: baton.wire.v1.CallReq.calls:type_name -> baton.wire.v1.NodeCall
+	73, // 47: baton.wire.v1.CallReq.query:type_name -> baton.wire.v1.NodeCall
+	95, // 48: baton.wire.v1.CallReq.close_key:type_name -> baton.wire.v1.KeyedCall
+	71, // 49: baton.wire.v1.DetourReq.call:type_name -> baton.wire.v1.CallReq
+	74, // 50: baton.wire.v1.NodeCall.caller:type_name -> baton.wire.v1.ExternalCaller
+	86, // 51: baton.wire.v1.ExternalCaller.permission:type_name -> baton.wire.v1.Permission
+	96, // 52: baton.wire.v1.ExternalCaller.grant:type_name -> baton.wire.v1.Grant
+	97, // 53: baton.wire.v1.CallResp.replies:type_name -> baton.wire.v1.Reply
+	97, // 54: baton.wire.v1.CallResp.refusal:type_name -> baton.wire.v1.Reply
+	55, // [55:55] is the sub-list for method output_type
+	55, // [55:55] is the sub-list for method input_type
+	55, // [55:55] is the sub-list for extension type_name
+	55, // [55:55] is the sub-list for extension extendee
+	0,  // [0:55] is the sub-list for field type_name
 }
 
 func init() { file_wire_peer_proto_init() }
@@ -5408,7 +5422,7 @@ func file_wire_peer_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_wire_peer_proto_rawDesc), len(file_wire_peer_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   75,
+			NumMessages:   76,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

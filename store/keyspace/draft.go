@@ -56,6 +56,7 @@ func NewDraft(keys [][]byte, records []*wire.KeyReply) (d *Draft, ok bool) {
 		d.eval.now = max(d.eval.now, uint64(r.GetNumber()))
 	}
 	d.eval.clock = d.eval.now
+	t.recordsUndo = true
 	return d, true
 }
 
@@ -91,6 +92,19 @@ func (d *Draft) RunOps(ops []*wire.KeyOp) []*wire.KeyReply {
 		d.writes = append(d.writes, ops...)
 	}
 	return replies
+}
+
+// Try calls run, and takes back the operations that it has run on the draft if it reports false. Calls may be nested.
+func (d *Draft) Try(run func() bool) {
+	t := d.eval.t
+	changes, removed, writes := len(t.undoLog), len(d.eval.removed), len(d.writes)
+	if run() {
+		return
+	}
+	t.recordsUndo = false
+	t.undoChanges(t.undoLog[changes:])
+	t.recordsUndo = true
+	t.undoLog, d.eval.removed, d.writes = t.undoLog[:changes], d.eval.removed[:removed], d.writes[:writes]
 }
 
 // WorkUsed returns the CPU cost of the draft's operations so far, in units of about a nanosecond, up to WorkMax.

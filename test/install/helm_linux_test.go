@@ -3,6 +3,7 @@ package install
 import (
 	"context"
 	"fmt"
+	"net"
 	"slices"
 	"strings"
 	"sync"
@@ -14,6 +15,7 @@ import (
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/lab/checker"
 	"github.com/baton-cluster/baton/lab/demo"
+	"github.com/baton-cluster/baton/test/resp"
 	"github.com/baton-cluster/baton/test/rig"
 )
 
@@ -63,10 +65,14 @@ func TestHelm(t *testing.T) {
 		shell(t, "helm "+command+" --wait --timeout 4m")
 		t.Logf("helm %s: %s", command, awaitBalanced(t, pods, version))
 	}
-	step(helmInstall, 3, release)
+	shell(t, "kubectl create secret generic baton-redis --from-literal=password=secret")
+	step(helmInstall+" --set redis.enabled=true", 3, release)
 	shell(t, "kubectl exec baton-0 -- baton status | grep 'does not survive the loss of zone east'")
 	shell(t, "kubectl get --raw /api/v1/namespaces/default/services/baton-web:web/proxy/baton.js")
 	shell(t, "kubectl apply --dry-run=server -f deploy/kubernetes-restore.yaml")
+	askAgent := startShop(t)
+	askAgent("AUTH secret", "OK")
+	askAgent("SET sess:1 ada EX 3600", "OK")
 
 	stopLoad := startLoad(t, "/run/ledger")
 	step(helmUpgrade+"replicas=6", 6, release)
@@ -76,8 +82,34 @@ func TestHelm(t *testing.T) {
 	step(helmUpgrade+"image.repository=localhost/own,image.tag=next", 3, "next")
 	step("rollback baton", 3, release)
 	stopLoad()
+	askAgent("GET sess:1", "ada")
+	askAgent("DEL sess:1", "1")
 
 	t.Log(shell(t, "baton verify --addr baton:7401 --pki /run/pki --ledger /run/ledger"))
+}
+
+// startShop starts the page's pod, with an idle program for its application. It returns a function that sends a command to the
+// pod's agent, always over the same connection.
+func startShop(t *testing.T) (ask func(command, want string)) {
+	importImage(t, "shop:release", strings.TrimSpace(shell(t, "readlink -f $(command -v catatonit)")), "/shop", "-P")
+	t.Cleanup(func() { _, _ = tryShell("kubectl delete pod shop") })
+	shell(t, `sed -n '/^apiVersion/,/SESSIONS_URL/p' docs/operations/kubernetes.md |
+		sed 's/registry.example.com/localhost/; s/VERSION/release/' | kubectl apply -f -`)
+	awaitShell(t, "kubectl logs shop -c baton-agent | grep 'serves Redis clients' && kubectl wait pod/shop --for condition=Ready")
+	awaitShell(t, "kubectl get endpointslices -l kubernetes.io/service-name=baton-redis | grep 6379")
+	spawn(t, "port-forward", "kubectl port-forward shop 6380")
+	var agent *resp.Conn
+	await(t, func() error {
+		conn, err := net.Dial("tcp", "127.0.0.1:6380")
+		agent = resp.NewConn(conn)
+		return err
+	})
+	return func(command, want string) {
+		t.Helper()
+		if got, err := agent.Do(strings.Fields(command)...); got != want {
+			t.Fatalf("%s: got %q, %v; want %q", command, got, err, want)
+		}
+	}
 }
 
 // TestHelmCells adds a cell and removes it again, under load. No pod of the first cell restarts.

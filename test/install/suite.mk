@@ -11,5 +11,6 @@ test-helm: release-native ## the chart in a real Kubernetes under load: install,
 	TOOLS=$(TOOLS) test/install/setup.sh
 	CGO_ENABLED=0 $(GO) build -trimpath -ldflags '-s -w -X main.version=next' -o dist/next ./cmd/baton
 	$(TOOLS)/kubernetes/bin/docker-compose -f deploy/compose.yaml config -q
+	$(TOOLS)/kubernetes/bin/docker-compose -f deploy/compose.yaml -f deploy/compose.redis.yaml config -q
 	$(ISOLATED) -run 'TestHelm$$'
 	$(ISOLATED) -run TestHelmCells

@@ -13,8 +13,6 @@ import (
 	"strings"
 	"testing"
 	"time"
-
-	"github.com/baton-cluster/baton/test/rig"
 )
 
 var (
@@ -24,12 +22,12 @@ var (
 
 // plainConn is a client that keeps the types of replies.
 type plainConn struct {
-	t *testing.T
+	t testing.TB
 	net.Conn
 	r *bufio.Reader
 }
 
-func dialPlain(t *testing.T, addr string) *plainConn {
+func dialPlain(t testing.TB, addr string) *plainConn {
 	t.Helper()
 	c, err := net.Dial("tcp", addr)
 	if err != nil {
@@ -263,10 +261,7 @@ func (s step) texts(c *plainConn) (texts []string) {
 // TestSameAsRedis sends the same random pipelines, transactions and scripts to a cluster and to a
 // Redis, at a node and through an agent, in both protocols. More: go test -run SameAs -rounds 10000.
 func TestSameAsRedis(t *testing.T) {
-	need(t, []string{"sh", "-c", `redis-server --version | grep -E 'v=(7\.[2-9]|[89]|[1-9][0-9])'`})
-	c, reference := startCluster(t), rig.FreeAddr(t)
-	background(t, "redis-server", "--bind", "127.0.0.1", "--port", port(reference), "--save", "", "--dir", t.TempDir())
-	awaitPort(t, reference)
+	reference, c := startRedis(t), startCluster(t)
 	addrs, compared := []string{c.nodes[0].redis, c.nodes[1].redis, c.nodes[2].redis, c.agent()}, 0
 	for n := *seed; n < *seed+uint64(*rounds); n++ {
 		g := &generator{Rand: rand.New(rand.NewPCG(n, 0)), now: time.Now().Unix()}
@@ -292,4 +287,21 @@ func TestSameAsRedis(t *testing.T) {
 		}
 	}
 	t.Logf("%d replies are the same", compared)
+}
+
+// A script that meets an error which Redis raises too keeps its earlier changes, as it does there.
+func TestFailedScripts(t *testing.T) {
+	theirs, ours := dialPlain(t, startRedis(t)), dialPlain(t, startCluster(t).agent())
+	for _, failure := range []string{
+		"error('x')", "error('x', 2)", "assert(false)", "return 1 + nil", "return {} < 1", "return #1", "return {} .. ''", "return unknown",
+		"unknown = add()", "local f f(add())", "local t t.x = add()", "local t return t.x", "math.floor({})", "math.pi = 3", "ipairs(1)",
+		"return {[0/0] = 1}", "table.concat({{}})", "redis.sha1hex()", "redis.call('LPOP', 'n')", "redis.call('GET')",
+		"redis.call('NONSENSE')", "redis.call('MULTI')", "return redis.error_reply('x')",
+	} {
+		script := "local function add() return redis.call('INCR', 'n') end add() " + failure
+		commands := [][]string{{"EVAL", script, "1", "n"}, {"GETDEL", "n"}}
+		if got, want := ours.exchange(commands), theirs.exchange(commands); got[0].head[0] != '-' || got[1].head != want[1].head {
+			t.Errorf("%s: got %v, want %v", failure, got, want)
+		}
+	}
 }

@@ -2,51 +2,102 @@ package redis
 
 import (
 	"bytes"
+	"cmp"
 	"fmt"
 	"io"
 	"net"
 	"net/http"
 	"net/http/cookiejar"
+	"os"
 	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
 	"syscall"
 	"testing"
 	"time"
 
-	"github.com/alexedwards/scs/redisstore"
+	"github.com/alexedwards/scs/goredisstore"
 	"github.com/alexedwards/scs/v2"
-	"github.com/gomodule/redigo/redis"
+	"github.com/redis/go-redis/v9"
 
 	"github.com/baton-cluster/baton/test/rig"
 )
 
-// app is an application that keeps its sessions in Redis.
+// app is an application that keeps its sessions in Redis, with the lines of its section in the guide. Its page / shows the user
+// and a number. /login, /write and /logout change them, and redirect there.
 type app struct {
 	// check is a command that succeeds where the application can run; nil: everywhere.
 	check []string
-	// start serves HTTP at addr, with the sessions at redis.
-	start func(t *testing.T, addr, redis string)
+	start func(*testing.T, site)
 }
 
-var apps = map[string]app{
-	"express": {
-		check: node,
-		start: func(t *testing.T, addr, redis string) { background(t, "node", "apps/express.mjs", port(addr), redis) },
-	},
-	"django": {
-		check: []string{"/usr/bin/python3", "-c", "import django_redis"},
-		start: func(t *testing.T, addr, redis string) {
-			background(t, "/usr/bin/python3", "apps/django_app.py", port(addr), redis)
-		},
-	},
-	"php": {
-		check: []string{"php", "-r", "exit(extension_loaded('redis') ? 0 : 1);"},
-		start: func(t *testing.T, addr, redis string) {
-			background(t, "php", "-d", "session.save_handler=redis", "-d", "session.save_path=tcp://"+redis,
-				"-d", "redis.session.locking_enabled=1", "-S", addr, "apps/index.php")
-		},
-	},
-	"scs": {start: startSCS},
+// site describes one run of an app.
+type site struct {
+	addr, redis string
+	ttl         int      // of an idle session, in seconds
+	blocks      []string // the guide's code, with that address and TTL
 }
+
+// script returns the start of an app that takes its port, its TTL and the guide's code as arguments.
+func script(command ...string) func(*testing.T, site) {
+	return func(t *testing.T, s site) {
+		env := []string{"REDIS_URL=redis://" + s.redis}
+		background(t, "env", slices.Concat(env, command, []string{port(s.addr), fmt.Sprint(s.ttl)}, s.blocks)...)
+	}
+}
+
+// apps are named as their sections.
+var apps = map[string]app{
+	"Express": {node, script("node", "apps/express.mjs")},
+	"Fastify": {node, script("node", "apps/fastify.mjs")},
+	"Hono":    {node, script("node", "apps/hono.mjs")},
+	"Django":  {[]string{"/usr/bin/python3", "-c", "import django_redis"}, script("/usr/bin/python3", "apps/django_app.py")},
+	"Rails":   {words("ruby -rrails -rredis -rwebrick -e 0"), script("RAILS_ENV=production", "SECRET_KEY_BASE=s", "ruby", "apps/rails.rb")},
+	"PHP":     {words("php --ri redis"), startPHP},
+	"Laravel": {[]string{"php", "-r", "require 'Illuminate/autoload.php';"}, startLaravel},
+	"Go":      {nil, startSCS},
+}
+
+func startPHP(t *testing.T, s site) {
+	ini := filepath.Join(t.TempDir(), "php.ini")
+	rig.Must(t, os.WriteFile(ini, []byte(s.blocks[0]), 0o600))
+	background(t, "php", "-c", ini, "-d", fmt.Sprint("session.gc_maxlifetime=", s.ttl), "-S", s.addr, "apps/index.php")
+}
+
+func startLaravel(t *testing.T, s site) {
+	background(
+		t,
+		"env",
+		"CONNECTION="+s.blocks[0],
+		"DOTENV="+s.blocks[1],
+		fmt.Sprint("TTL=", s.ttl),
+		"php",
+		"-S",
+		s.addr,
+		"apps/laravel.php",
+	)
+}
+
+// guideSections returns the sections of the guide that have code, by their titles.
+func guideSections(t *testing.T) map[string]string {
+	page, err := os.ReadFile("../../docs/guides/redis/frameworks.md")
+	rig.Must(t, err)
+	sections := map[string]string{}
+	for section := range strings.SplitSeq(string(page), "\n## ") {
+		if title, text, _ := strings.Cut(section, "\n"); codeBlock.MatchString(text) {
+			sections[title] = text
+		}
+	}
+	return sections
+}
+
+var (
+	codeBlock     = regexp.MustCompile("(?s)```\\w+\n(.*?)\n```")
+	importPattern = regexp.MustCompile("mport `'(.*?)'`")
+)
 
 // node is a check for Node.js and the packages of package.json.
 var node = []string{
@@ -57,7 +108,7 @@ var node = []string{
 }
 
 // need skips a test where check fails: its runtime or a package is missing.
-func need(t *testing.T, check []string) {
+func need(t testing.TB, check []string) {
 	t.Helper()
 	if len(check) == 0 {
 		return
@@ -73,34 +124,32 @@ func port(addr string) string {
 	return p
 }
 
-func startSCS(t *testing.T, addr, at string) {
-	m := scs.New()
-	m.Store = redisstore.New(&redis.Pool{MaxIdle: 10, Dial: func() (redis.Conn, error) { return redis.Dial("tcp", at) }})
-	mux := http.NewServeMux()
-	mux.HandleFunc("/", func(w http.ResponseWriter, r *http.Request) {
-		user := m.GetString(r.Context(), "user")
-		if user == "" {
-			user = "anonymous"
+func startSCS(t *testing.T, s site) {
+	sessions := scs.New()
+	sessions.IdleTimeout = time.Duration(s.ttl) * time.Second
+	sessions.Store = goredisstore.New(redis.NewClient(&redis.Options{Addr: s.redis}))
+	source, _ := os.ReadFile("middleware_test.go")
+	if !strings.Contains(string(source), strings.Replace(s.blocks[0], strconv.Quote(s.redis), "s.redis", 1)) {
+		t.Error("the guide has another line than this test")
+	}
+	server := &http.Server{Addr: s.addr, Handler: sessions.LoadAndSave(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		ctx := r.Context()
+		switch r.URL.Path {
+		case "/login":
+			_ = sessions.RenewToken(ctx)
+			sessions.Put(ctx, "user", "ada")
+		case "/write":
+			sessions.Put(ctx, "n", sessions.GetInt(ctx, "n")+1)
+		case "/logout":
+			_ = sessions.Destroy(ctx)
+		default:
+			fmt.Fprint(w, cmp.Or(sessions.GetString(ctx, "user"), "nobody"), " ", sessions.GetInt(ctx, "n"))
+			return
 		}
-		fmt.Fprint(w, "hello ", user)
-	})
-	mux.HandleFunc("/login", func(w http.ResponseWriter, r *http.Request) {
-		_ = m.RenewToken(r.Context())
-		m.Put(r.Context(), "user", "ada")
-		fmt.Fprint(w, "in")
-	})
-	mux.HandleFunc("/write", func(w http.ResponseWriter, r *http.Request) {
-		n := m.GetInt(r.Context(), "n") + 1
-		m.Put(r.Context(), "n", n)
-		fmt.Fprint(w, "n ", n)
-	})
-	mux.HandleFunc("/logout", func(w http.ResponseWriter, r *http.Request) {
-		_ = m.Destroy(r.Context())
-		fmt.Fprint(w, "out")
-	})
-	s := &http.Server{Addr: addr, Handler: m.LoadAndSave(mux)}
-	go func() { _ = s.ListenAndServe() }()
-	t.Cleanup(func() { _ = s.Close() })
+		http.Redirect(w, r, "/", http.StatusFound)
+	}))}
+	go func() { _ = server.ListenAndServe() }()
+	t.Cleanup(func() { _ = server.Close() })
 }
 
 // user is one browser.
@@ -134,26 +183,45 @@ func awaitPort(t testing.TB, addr string) {
 	t.Fatalf("nothing listens at %s", addr)
 }
 
-// Users log in, read, write and log out, while nodes die. The agent beside the
-// application hides that.
+// A user who only reads outlasts one who is idle, and can then write and log out.
+func TestGuide(t *testing.T) {
+	const ttl = 6
+	c := startCluster(t)
+	for name, section := range guideSections(t) {
+		t.Run(name, func(t *testing.T) {
+			need(t, apps[name].check)
+			keys := dialPlain(t, c.nodes[0].redis)
+			keys.exchange(times(1, "FLUSHALL"))
+			list := "KEYS *"
+			if pattern := importPattern.FindStringSubmatch(section); pattern != nil {
+				list = "KEYS " + pattern[1]
+			}
+			addr := startSite(t, name, c.nodes[0].redis, ttl)
+			active, idle := logIn(t, addr), logIn(t, addr)
+			rig.Eventually(t, "only the active session is left", func() bool {
+				active.get("/", "ada 0")
+				return len(keys.exchange(times(1, list))[0].items) == 1
+			})
+			idle.get("/", "nobody 0")
+			active.get("/write", "ada 1")
+			active.get("/", "ada 1")
+			active.get("/logout", "nobody 0")
+		})
+	}
+	if st, err := c.local.Status(t.Context()); err != nil || strings.Contains(fmt.Sprint(st.Advice()), "refused") {
+		t.Errorf("status says %q, %v", st.Advice(), err)
+	}
+}
+
+// Users read and write while nodes die. The agent beside the application hides that.
 func TestMiddleware(t *testing.T) {
 	c := startCluster(t)
 	agent := c.agent()
 	var users []*user
 	for name, app := range apps {
-		t.Run(name, func(t *testing.T) {
-			need(t, app.check)
-			u := newUser(t, app, c.nodes[0].redis)
-			u.get("/", "hello anonymous")
-			u.get("/login", "in")
-			u.get("/", "hello ada")
-			u.get("/write", "n 1")
-			u.get("/write", "n 2")
-			u.get("/logout", "out")
-			u.get("/", "hello anonymous")
-			u = newUser(c.TB.(*testing.T), app, agent) // it goes on when this part of the test is over
-			u.get("/login", "in")
-			users = append(users, u)
+		t.Run(name, func(part *testing.T) {
+			need(part, app.check)
+			users = append(users, logIn(t, startSite(t, name, agent, 3600)))
 		})
 	}
 	count := 0
@@ -171,22 +239,33 @@ func TestMiddleware(t *testing.T) {
 			}
 			count++
 			for _, u := range users {
-				u.get("/", "hello ada")
-				u.get("/write", fmt.Sprint("n ", count))
+				u.get("/write", fmt.Sprint("ada ", count))
 			}
 		}
 	}
 	t.Logf("%d users wrote %d times each", len(users), count)
 }
 
-func newUser(t *testing.T, app app, redis string) *user {
+// startSite starts an app, and returns its address.
+func startSite(t *testing.T, name, redis string, ttl int) string {
 	t.Helper()
-	site := rig.FreeAddr(t)
-	app.start(t, site, redis)
-	awaitPort(t, site)
-	jar, err := cookiejar.New(nil)
-	if err != nil {
-		t.Fatal(err)
+	s := site{addr: rig.FreeAddr(t), redis: redis, ttl: ttl}
+	adapt := strings.NewReplacer(
+		"127.0.0.1:6380", redis, "?auth=PASSWORD", "", "/* as before */", "...before", "1800", fmt.Sprint(ttl), "1.hour", fmt.Sprint(ttl),
+	)
+	for _, block := range codeBlock.FindAllStringSubmatch(guideSections(t)[name], -1) {
+		s.blocks = append(s.blocks, adapt.Replace(block[1]))
 	}
-	return &user{t, http.Client{Jar: jar, Timeout: hang}, site}
+	apps[name].start(t, s)
+	awaitPort(t, s.addr)
+	return s.addr
+}
+
+func logIn(t *testing.T, site string) *user {
+	t.Helper()
+	jar, err := cookiejar.New(nil)
+	rig.Must(t, err)
+	u := &user{t, http.Client{Jar: jar, Timeout: hang}, site}
+	u.get("/login", "ada 0")
+	return u
 }

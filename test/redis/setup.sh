@@ -5,22 +5,23 @@ set -e
 cd "$(dirname "$0")"
 if ! command -v npm >/dev/null; then
   echo "setup.sh: npm is missing: install Node.js to test Express, ioredis and node-redis"
-elif [ ! -d node_modules/rate-limit-redis ]; then
+elif [ ! -d node_modules/fastify ]; then
   npm install --no-fund --no-audit --no-package-lock --silent
 fi
-if ! PATH=$PWD/.redis/bin:$PATH redis-server --version 2>/dev/null | grep -qE 'v=(7\.[2-9]|[89]|[1-9][0-9])'; then
+if ! PATH=$PWD/.redis/bin:$PATH redis-server --version 2>/dev/null | grep -qE 'v=(7\.[4-9]|[89]|[1-9][0-9])'; then
   micromamba create -q -y -p "$PWD/.redis" -c conda-forge redis-server >/dev/null ||
-    echo "setup.sh: put a redis-server from 7.2 on PATH, or install micromamba, to compare the replies with Redis's"
+    echo "setup.sh: put a redis-server from 7.4 on PATH, or install micromamba, to compare the replies with Redis's"
 fi
-if php -r 'require "Illuminate/Cache/autoload.php"; exit(extension_loaded("redis") ? 0 : 1);' >/dev/null 2>&1 && /usr/bin/python3 -c 'import django_redis' 2>/dev/null; then
+if php -r 'require "Illuminate/autoload.php"; exit(extension_loaded("redis") ? 0 : 1);' >/dev/null 2>&1 && /usr/bin/python3 -c 'import django_redis' 2>/dev/null &&
+  ruby -rrails -rredis -rwebrick -e '' 2>/dev/null; then
   exit
 fi
 if ! command -v apt-get >/dev/null; then
-  echo "setup.sh: apt-get is missing: install phpredis and django-redis to test PHP and Django"
+  echo "setup.sh: apt-get is missing: install phpredis, Laravel, django-redis and Rails to test them"
   exit
 fi
 sudo=; [ "$(id -u)" = 0 ] || sudo=sudo
 $sudo apt-get update -qq
-DEBIAN_FRONTEND=noninteractive $sudo apt-get install -y -qq --no-install-recommends php-cli php-redis python3-django python3-django-redis >/dev/null
-DEBIAN_FRONTEND=noninteractive $sudo apt-get install -y -qq --no-install-recommends php-illuminate-redis php-illuminate-cache >/dev/null ||
-  echo "setup.sh: this Debian has no Laravel: its throttle is not tested"
+DEBIAN_FRONTEND=noninteractive $sudo apt-get install -y -qq --no-install-recommends php-cli php-redis python3-django python3-django-redis ruby-railties ruby-redis ruby-webrick >/dev/null
+DEBIAN_FRONTEND=noninteractive $sudo apt-get install -y -qq --no-install-recommends php-laravel-framework >/dev/null ||
+  echo "setup.sh: this Debian has no Laravel: it is not tested"

@@ -50,6 +50,11 @@ web:
     port: 7400
     annotations: {}
 
+# The Redis port, 6379, for agents beside your applications, and through the Service RELEASE-redis.
+redis:
+  enabled: false
+  passwordSecret: "" # a Secret with the key password. Default: RELEASE-redis
+
 # /metrics is on the port named http, without authentication.
 metrics:
   annotations: true # prometheus.io/scrape on the pods

@@ -7,15 +7,16 @@ type RedisSource interface {
 	ClientCount() int
 	ClientsRefused() uint64
 	CommandCounts() (all, failed uint64)
-	CommandsRefusedForCost() uint64
+	Refusals(since time.Time) map[string]uint64
 	TotalPacingDelay() time.Duration
 }
 
 var (
-	metricRedisMany = newMetricDesc("redis_refused_total", "Redis connections that were refused because there were too many.")
-	metricRedisWork = newMetricDesc(
-		"redis_overworked_total",
-		"Redis commands that were refused because they needed too much work at one time.",
+	metricRedisMany        = newMetricDesc("redis_refused_total", "Redis connections that were refused because there were too many.")
+	metricRedisUnsupported = newMetricDesc(
+		"redis_unsupported_total",
+		"Commands that Redis would run, but the node or an agent has refused, by the missing command or function, or the limit.",
+		"name",
 	)
 	metricRedisPaced = newMetricDesc(
 		"redis_paced_seconds_total",
@@ -33,7 +34,9 @@ func (src *Sources) collectRedis(to sink) {
 		return
 	}
 	to.counter(metricRedisMany, src.Redis.ClientsRefused())
-	to.counter(metricRedisWork, src.Redis.CommandsRefusedForCost())
+	for name, count := range src.Redis.Refusals(time.Time{}) {
+		to.counter(metricRedisUnsupported, count, name)
+	}
 	to.counter(metricRedisPaced, uint64(src.Redis.TotalPacingDelay().Seconds()))
 	all, failed := src.Redis.CommandCounts()
 	to.gauge(metricGatewayConns, float64(src.Redis.ClientCount()), "redis")

@@ -45,10 +45,11 @@ type LocalStatus struct {
 	AwaitedApps []string `json:"awaited_apps,omitempty"`
 	// NewerSessions has examples of the sessions whose state version is above that of all connected apps.
 	NewerSessions []string `json:"newer_sessions,omitempty"`
-	// DifferingSettings, IgnoresAuth, KeysProblem and Stopping are those of admin.NodeStatus.
+	// DifferingSettings, IgnoresAuth, KeysProblem, RedisRefusals and Stopping are those of admin.NodeStatus.
 	DifferingSettings []string `json:"differing_settings,omitempty"`
 	IgnoresAuth       bool     `json:"ignores_auth,omitempty"`
 	KeysProblem       string   `json:"keys_problem,omitempty"`
+	RedisRefusals     []string `json:"redis_refusals,omitempty"`
 	Stopping          bool     `json:"stopping,omitempty"`
 	// FailedUpgrades has examples of the sessions whose upgrade to a newer state version fails.
 	FailedUpgrades []string `json:"failed_upgrades,omitempty"`
@@ -133,6 +134,7 @@ func (o *Operator) Status(ctx context.Context) admin.Status {
 			ns.DifferingSettings, ns.IgnoresAuth = l.DifferingSettings, l.IgnoresAuth
 			ns.Stopping = l.Stopping
 			ns.KeysProblem = l.KeysProblem
+			ns.RedisRefusals = l.RedisRefusals
 			ns.TaskQueue = l.TaskQueue
 			ns.QuotaWait = l.QuotaWait
 			ns.Conns, ns.CertificateEnd, ns.ClockAheadUS = l.Conns, l.CertEnd, l.ClockUS

@@ -1,44 +1,47 @@
-"""Django with sessions in its cache: PORT REDIS"""
+"""Django with sessions in its cache. See app in middleware_test.go."""
 
 import sys
 import django
 from django.conf import settings
 
-port, redis = sys.argv[1:3]
+port, ttl, setup = sys.argv[1:]
+guide = {}
+exec(setup, {}, guide)
 settings.configure(
     SECRET_KEY="s",
     ALLOWED_HOSTS=["*"],
     ROOT_URLCONF=__name__,
     MIDDLEWARE=["django.contrib.sessions.middleware.SessionMiddleware"],
     INSTALLED_APPS=["django.contrib.sessions"],
-    SESSION_ENGINE="django.contrib.sessions.backends.cache",
-    CACHES={"default": {"BACKEND": "django_redis.cache.RedisCache", "LOCATION": "redis://%s/0" % redis}},
+    SESSION_COOKIE_AGE=int(ttl),
+    SESSION_SAVE_EVERY_REQUEST=True,
+    **guide,
     LOGGING_CONFIG=None,
 )
 django.setup()
 
-from django.http import HttpResponse
+from django.http import HttpResponse, HttpResponseRedirect
 from django.urls import path
 
 
 def login(r):
     r.session.cycle_key()
     r.session["user"] = "ada"
-    return HttpResponse("in")
+    return HttpResponseRedirect("/")
 
 
 def write(r):
     r.session["n"] = r.session.get("n", 0) + 1
-    return HttpResponse("n %d" % r.session["n"])
+    return HttpResponseRedirect("/")
 
 
 def logout(r):
     r.session.flush()
-    return HttpResponse("out")
+    return HttpResponseRedirect("/")
 
 
 urlpatterns = [
-    path("", lambda r: HttpResponse("hello " + r.session.get("user", "anonymous"))),
+    path("", lambda r: HttpResponse("%s %d" % (r.session.get("user", "nobody"), r.session.get("n", 0)))),
     path("login", login),
     path("write", write),
     path("logout", logout),

@@ -1,34 +1,23 @@
-// express-session with connect-redis and node-redis: PORT REDIS
+// express-session with connect-redis and node-redis. See app in middleware_test.go.
 import express from 'express'
 import session from 'express-session'
 import { RedisStore } from 'connect-redis'
 import { createClient } from 'redis'
-const [, , port, redis] = process.argv
-const client = createClient({ url: 'redis://' + redis })
-client.on('error', e => console.error('client:', e.message || e.code))
-await client.connect()
+const [, , port, ttl, setup, redirect] = process.argv
 const app = express()
-app.use(
-  session({
-    store: new RedisStore({ client }),
-    secret: 's',
-    resave: false,
-    saveUninitialized: false,
-    cookie: { maxAge: 3600_000 },
-  }),
-)
-app.get('/', (req, res) => res.send('hello ' + (req.session.user ?? 'anonymous')))
+const before = { secret: 's', resave: false, saveUninitialized: false, rolling: true, cookie: { maxAge: ttl * 1000 } }
+await eval(`(async () => { ${setup} })()`)
+app.get('/', (req, res) => res.send(`${req.session.user ?? 'nobody'} ${req.session.n ?? 0}`))
 app.get('/login', (req, res, next) =>
   req.session.regenerate(e => {
     if (e) return next(e)
     req.session.user = 'ada'
-    res.send('in')
+    eval(redirect)
   }),
 )
-app.get('/write', (req, res) => {
+app.get('/write', (req, res, next) => {
   req.session.n = (req.session.n ?? 0) + 1
-  res.send('n ' + req.session.n)
+  eval(redirect)
 })
-app.get('/logout', (req, res, next) => req.session.destroy(e => (e ? next(e) : res.send('out'))))
-app.use((e, req, res, next) => res.status(500).send('ERR ' + e.message))
+app.get('/logout', (req, res, next) => req.session.destroy(e => (e ? next(e) : res.redirect('/'))))
 app.listen(port, '127.0.0.1')

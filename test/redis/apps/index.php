@@ -3,8 +3,9 @@
 set_error_handler(function ($n, $s) { http_response_code(500); echo "ERR $s "; return true; });
 session_start();
 switch (parse_url($_SERVER['REQUEST_URI'], PHP_URL_PATH)) {
-  case '/login': session_regenerate_id(true); $_SESSION['user'] = 'ada'; echo 'in'; break;
-  case '/write': $_SESSION['n'] = ($_SESSION['n'] ?? 0) + 1; echo 'n ', $_SESSION['n']; break;
-  case '/logout': session_destroy(); echo 'out'; break;
-  default: echo 'hello ', $_SESSION['user'] ?? 'anonymous';
+  case '/login': session_regenerate_id(true); $_SESSION['user'] = 'ada'; break;
+  case '/write': $_SESSION['n'] = ($_SESSION['n'] ?? 0) + 1; break;
+  case '/logout': session_destroy(); break;
+  default: exit(($_SESSION['user'] ?? 'nobody') . ' ' . ($_SESSION['n'] ?? 0));
 }
+header('Location: /');

@@ -7,6 +7,11 @@ app.kubernetes.io/instance: {{ .Release.Name }}
 {{ .Values.pkiSecret | default (printf "%s-pki" .Release.Name) }}
 {{- end }}
 
+{{/* The Secret with the password of the Redis port, or nothing without that port. */}}
+{{- define "baton.redisSecret" -}}
+{{ if (.Values.redis).enabled }}{{ .Values.redis.passwordSecret | default (printf "%s-redis" .Release.Name) }}{{ end }}
+{{- end }}
+
 {{/* A release that was installed by an older chart may lack the value. */}}
 {{- define "baton.cells" -}}
 {{ .Values.cells | default 1 | int }}

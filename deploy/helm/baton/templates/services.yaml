@@ -25,3 +25,15 @@ spec:
   ports:
     - { name: web, port: {{ .Values.web.service.port }}, targetPort: web, protocol: TCP }
 {{- end }}
+{{- if include "baton.redisSecret" . }}
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ .Release.Name }}-redis
+  labels: {{- include "baton.selector" . | nindent 4 }}
+spec:
+  selector: {{- include "baton.selector" . | nindent 4 }}
+  ports:
+    - { name: redis, port: 6379, targetPort: redis, protocol: TCP }
+{{- end }}

@@ -101,6 +101,10 @@ spec:
             - --web-key=/web/tls.key
             {{- end }}
             {{- end }}
+            {{- if include "baton.redisSecret" . }}
+            - --redis=0.0.0.0:6379
+            - --redis-password-file=/redis/password
+            {{- end }}
             {{- with .Values.backup }}
             {{- with .encryptTo }}
             - {{ printf "--set=backup-encrypt-to=%s" (join "," .) | quote }}
@@ -127,6 +131,9 @@ spec:
             - { name: management, containerPort: 7401, protocol: TCP }
             - { name: gossip, containerPort: 7401, protocol: UDP }
             - { name: http, containerPort: 7402, protocol: TCP }
+            {{- if include "baton.redisSecret" . }}
+            - { name: redis, containerPort: 6379, protocol: TCP }
+            {{- end }}
           readinessProbe:
             httpGet: { path: /readyz, port: http }
             initialDelaySeconds: {{ .Values.readinessDelaySeconds }}
@@ -143,6 +150,9 @@ spec:
             {{- if .Values.web.tlsSecret }}
             - { name: web, mountPath: /web, readOnly: true }
             {{- end }}
+            {{- if include "baton.redisSecret" . }}
+            - { name: redis, mountPath: /redis, readOnly: true }
+            {{- end }}
             {{- range .Values.extraVolumeMounts }}
             - {{ toJson . }}
             {{- end }}
@@ -152,6 +162,9 @@ spec:
         - { name: tmp, emptyDir: {} }
         {{- with .Values.web.tlsSecret }}
         - { name: web, secret: { secretName: {{ . }}, defaultMode: 0440 } }
+        {{- end }}
+        {{- with include "baton.redisSecret" . }}
+        - { name: redis, secret: { secretName: {{ . }}, defaultMode: 0440 } }
         {{- end }}
         {{- range .Values.extraVolumes }}
         - {{ toJson . }}

@@ -2,6 +2,7 @@ package lua
 
 import (
 	"math"
+	"slices"
 
 	"github.com/yuin/gopher-lua/ast"
 )
@@ -32,7 +33,7 @@ func (r *run) evalUncharged(e ast.Expr, s *scope) Value {
 	case *ast.NumberExpr:
 		n, ok := toNumber(e.Value)
 		if !ok {
-			Abort("line %d: malformed number", e.Line())
+			Abort(ReasonSyntax, "line %d: malformed number", e.Line())
 		}
 		return n
 	case *ast.StringExpr:
@@ -41,11 +42,7 @@ func (r *run) evalUncharged(e ast.Expr, s *scope) Value {
 		if found := s.find(e.Value); found != nil {
 			return found.value
 		}
-		v := r.globals[e.Value]
-		if v == nil {
-			Abort("line %d: Script attempted to access nonexistent or unsupported global variable '%s'", e.Line(), e.Value)
-		}
-		return v
+		return r.evalGlobal(e)
 	case *ast.AttrGetExpr:
 		return r.evalIndex(e, s)
 	case *ast.TableExpr:
@@ -71,7 +68,7 @@ func (r *run) evalUncharged(e ast.Expr, s *scope) Value {
 		case *Table:
 			return float64(v.length())
 		}
-		Abort("attempt to get the length of a value that has none")
+		Fail("attempt to get the length of a value that has none")
 	case *ast.StringConcatOpExpr:
 		return r.concat(r.evalExpr(e.Lhs, s), r.evalExpr(e.Rhs, s))
 	case *ast.ArithmeticOpExpr:
@@ -81,19 +78,35 @@ func (r *run) evalUncharged(e ast.Expr, s *scope) Value {
 		a, b := r.evalOperands(e.Lhs, e.Rhs, s)
 		return compare(e.Operator, a, b)
 	}
-	Abort("line %d: this expression is not supported", e.Line())
+	Abort(ReasonSyntax, "line %d: this expression is not supported", e.Line())
 	return nil
+}
+
+func (r *run) evalGlobal(e *ast.IdentExpr) Value {
+	v := r.globals[e.Value]
+	switch {
+	case v != nil:
+	case slices.Contains(missing, e.Value):
+		Abort(reasonForMissing(e.Value), "line %d: %s is not supported", e.Line(), e.Value)
+	default:
+		Fail("line %d: Script attempted to access nonexistent global variable '%s'", e.Line(), e.Value)
+	}
+	return v
 }
 
 func (r *run) evalIndex(e *ast.AttrGetExpr, s *scope) Value {
 	object, key := r.evalOperands(e.Object, e.Key, s)
+	if _, ok := object.(string); ok {
+		Abort(ReasonSyntax, "line %d: the fields of a string are not supported", e.Line())
+	}
 	t, ok := object.(*Table)
 	if !ok {
-		Abort("line %d: attempt to index %s, which is not a table", e.Line(), describeExpr(e.Object))
+		Fail("line %d: attempt to index %s, which is not a table", e.Line(), describeExpr(e.Object))
 	}
 	v := t.Get(key)
 	if v == nil && t.library != "" {
-		Abort("line %d: %s.%v is not supported", e.Line(), t.library, key)
+		field, _ := key.(string)
+		Abort(reasonForMissing(t.library+"."+field), "line %d: %s.%s is not supported", e.Line(), t.library, field)
 	}
 	return v
 }
@@ -110,7 +123,7 @@ func (r *run) evalOperands(left, right ast.Expr, s *scope) (a, b Value) {
 func (r *run) abortIfLocalChanged(e ast.Expr, read Value, s *scope) {
 	if name, ok := e.(*ast.IdentExpr); ok && read == read { //nolint:staticcheck // NaN differs from itself
 		if found := s.find(name.Value); found != nil && found.value != read {
-			Abort("line %d: changing %s within an expression that uses it is not supported", e.Line(), name.Value)
+			Abort(ReasonSyntax, "line %d: changing %s within an expression that uses it is not supported", e.Line(), name.Value)
 		}
 	}
 }
@@ -120,7 +133,7 @@ func (r *run) abortIfLocalChanged(e ast.Expr, read Value, s *scope) {
 // constant of the function.
 func checkConstantZero(e ast.Expr, n float64) float64 {
 	if n == 0 && math.Signbit(n) && isConstant(e) {
-		Abort("line %d: the constant -0 is not supported", e.Line())
+		Abort(ReasonNumber, "line %d: the constant -0 is not supported", e.Line())
 	}
 	return n
 }
@@ -154,7 +167,7 @@ func (r *run) evalTable(e *ast.TableExpr, s *scope) *Table {
 	t.scattered = len(t.list) > 0 || t.sparse > 0
 	for i, v := range list {
 		if t.Get(float64(i+1)) != nil {
-			Abort("line %d: a table that names the index %d twice is not supported", e.Line(), i+1)
+			Abort(ReasonTableOrder, "line %d: a table that names the index %d twice is not supported", e.Line(), i+1)
 		}
 		r.setTableField(t, float64(i+1), v)
 	}
@@ -168,7 +181,7 @@ func (r *run) evalNumber(e ast.Expr, s *scope) float64 { return numericOperand(e
 func numericOperand(e ast.Expr, v Value) float64 {
 	n, ok := toNumber(v)
 	if !ok {
-		Abort("line %d: attempt to perform arithmetic on %s, which is not a number", e.Line(), describeExpr(e))
+		Fail("line %d: attempt to perform arithmetic on %s, which is not a number", e.Line(), describeExpr(e))
 	}
 	return n
 }
@@ -177,7 +190,7 @@ func (r *run) concat(a, b Value) string {
 	left, ok1 := ToString(a)
 	right, ok2 := ToString(b)
 	if !ok1 || !ok2 {
-		Abort("attempt to concatenate a value that is neither a string nor a number")
+		Fail("attempt to concatenate a value that is neither a string nor a number")
 	}
 	r.chargeMemory(len(left) + len(right))
 	return left + right
@@ -216,7 +229,7 @@ func compare(operator string, a, b Value) bool {
 			return applyOrderOperator(operator, a < b, a == b, a > b)
 		}
 	}
-	Abort("attempt to compare %s with %s", typeOf(a), typeOf(b))
+	Fail("attempt to compare %s with %s", typeOf(a), typeOf(b))
 	return false
 }
 

@@ -48,7 +48,7 @@ func luaToNumber(a []Value) Value {
 	n, err := strconv.ParseUint(text[:min(len(text), numberBytesMax)], base, 64)
 	if base < 2 || base > 36 || len(text) > numberBytesMax || errors.Is(err, strconv.ErrRange) ||
 		err != nil && strings.ContainsAny(text, "+-xX\x00") {
-		Abort("converting %.20q with base %d is not supported", text, base)
+		Abort(ReasonNumber, "converting %.20q with base %d is not supported", text, base)
 	}
 	if err != nil {
 		return nil
@@ -63,7 +63,7 @@ func (r *run) luaError(a []Value) []Value {
 	case !ok || level == 0:
 		Raise(firstValue(a))
 	case level != 1:
-		Abort("%s", message)
+		Fail("%s", message)
 	}
 	Raise(r.addLocation(message))
 	return nil
@@ -93,7 +93,7 @@ func (r *run) luaAssert(a []Value) []Value {
 // requiredFirstArg returns the first argument, which may be nil but not missing.
 func requiredFirstArg(args []Value) Value {
 	if len(args) == 0 {
-		Abort("value expected")
+		Fail("value expected")
 	}
 	return args[0]
 }
@@ -127,7 +127,7 @@ func displayString(v Value) string {
 		return strconv.FormatBool(b)
 	}
 	if v != nil {
-		Abort("the text of a %s is not supported", typeOf(v))
+		Abort(ReasonOther, "the text of a %s is not supported", typeOf(v))
 	}
 	return "nil"
 }
@@ -135,7 +135,7 @@ func displayString(v Value) string {
 func tableArg(args []Value) *Table {
 	t, ok := firstValue(args).(*Table)
 	if !ok {
-		Abort("table expected, got %s", typeOf(firstValue(args)))
+		Fail("table expected, got %s", typeOf(firstValue(args)))
 	}
 	return t
 }
@@ -143,7 +143,7 @@ func tableArg(args []Value) *Table {
 func numberArg(args []Value, i int) float64 {
 	n, ok := toNumber(ValueAt(args, i))
 	if !ok {
-		Abort("number expected, got %s", typeOf(ValueAt(args, i)))
+		Fail("number expected, got %s", typeOf(ValueAt(args, i)))
 	}
 	return n
 }
@@ -151,7 +151,7 @@ func numberArg(args []Value, i int) float64 {
 func stringArg(args []Value, i int) string {
 	s, ok := ToString(ValueAt(args, i))
 	if !ok {
-		Abort("string expected, got %s", typeOf(ValueAt(args, i)))
+		Fail("string expected, got %s", typeOf(ValueAt(args, i)))
 	}
 	return s
 }
@@ -163,7 +163,7 @@ func indexArg(args []Value, i, def int) int {
 	}
 	n := numberArg(args, i)
 	if !(n >= math.MinInt32 && n <= math.MaxInt32) {
-		Abort("the index %v is out of range", n)
+		Abort(ReasonNumber, "the index %v is out of range", n)
 	}
 	return int(n)
 }
@@ -174,8 +174,11 @@ func (r *run) pcall(args []Value) (results []Value) {
 	defer func() {
 		if p := recover(); p != nil {
 			raised, ok := p.(*Error)
-			if !ok || !raised.catchable {
+			if !ok || raised.Reason != "" {
 				panic(p)
+			}
+			if !raised.catchable {
+				Abort(ReasonPcall, "%s", raised)
 			}
 			r.depth, results = depth, []Value{false, raised.Value}
 			if t, ok := raised.Value.(*Table); ok && slices.Contains([]string{"string", "number"}, typeOf(t.Get("err"))) {
@@ -210,7 +213,7 @@ func (r *run) luaUnpack(args []Value) []Value {
 		return nil
 	}
 	if to-from >= unpackMax {
-		Abort("too many results to unpack")
+		Abort(ReasonDepth, "too many results to unpack")
 	}
 	r.chargeSteps(to - from + 1)
 	values := make([]Value, 0, to-from+1)
@@ -331,7 +334,7 @@ func (r *run) tableLibrary() *Table {
 				r.chargeSteps(1)
 				s, ok := ToString(t.Get(float64(i)))
 				if !ok {
-					Abort("invalid value at index %d in table for 'concat'", i)
+					Fail("invalid value at index %d in table for 'concat'", i)
 				}
 				r.chargeMemory(len(s) + len(between))
 				if i > from {
@@ -352,7 +355,7 @@ func (r *run) tableInsert(a []Value) []Value {
 		place = indexArg(a, 1, 0)
 	}
 	if len(a) < 2 || len(a) > 3 || place < 1 || place > n+1 {
-		Abort("wrong arguments to 'insert'")
+		Abort(ReasonTableOrder, "wrong arguments to 'insert'")
 	}
 	r.chargeSteps(n + 1 - place)
 	for i := n; i >= place; i-- {

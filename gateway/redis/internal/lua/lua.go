@@ -34,41 +34,8 @@ const (
 // Value is nil, a bool, a float64, a string, a *Table or a *Func.
 type Value any
 
-// Func is a Lua function. It fails by panicking with an *Error; see Raise and Abort.
+// Func is a Lua function. It fails by panicking with an *Error; see Raise, Fail and Abort.
 type Func struct{ Call func(args []Value) []Value }
-
-// Error is a Lua error that ends a script. Its value is usually a string.
-type Error struct {
-	Value Value
-	// catchable is set if the script or a command raised the error, with the same value as in Redis.
-	catchable bool
-}
-
-// IsReply reports whether the error is a table whose field err holds the text of an error reply.
-func (e *Error) IsReply() bool {
-	t, ok := e.Value.(*Table)
-	if ok {
-		_, ok = t.Get("err").(string)
-	}
-	return ok
-}
-
-func (e *Error) Error() string {
-	v := e.Value
-	if e.IsReply() {
-		v = v.(*Table).Get("err")
-	}
-	if text, ok := v.(string); ok {
-		return text
-	}
-	return "the script raised a " + typeOf(v) + " value"
-}
-
-// Raise raises an error that pcall catches.
-func Raise(v Value) { panic(&Error{v, true}) }
-
-// Abort ends the script that is running with an error that pcall does not catch.
-func Abort(format string, args ...any) { panic(&Error{Value: fmt.Sprintf(format, args...)}) }
 
 // Script is a parsed script. It may run concurrently.
 type Script struct{ stmts []ast.Stmt }
@@ -113,7 +80,7 @@ func (s *Script) Run(globals map[string]Value) (v Value, used Usage, err error) 
 func (r *run) execFunctionBody(stmts []ast.Stmt, s *scope) []Value {
 	f, results := r.execBlock(stmts, s)
 	if f == broke {
-		Abort("no loop to break")
+		Abort(ReasonSyntax, "no loop to break")
 	}
 	return results
 }
@@ -128,14 +95,14 @@ type run struct {
 
 func (r *run) chargeSteps(n int) {
 	if r.steps += n; r.steps > stepsMax {
-		Abort("the script takes too long")
+		Abort(ReasonSteps, "the script takes too long")
 	}
 }
 
 // chargeMemory counts n bytes before they are allocated, and aborts the script beyond memoryMax.
 func (r *run) chargeMemory(n int) {
 	if r.memory += n; n < 0 || r.memory > memoryMax {
-		Abort("the script needs too much memory")
+		Abort(ReasonMemory, "the script needs too much memory")
 	}
 }
 
@@ -161,7 +128,7 @@ func (r *run) declareLocal(name string, v Value, up *scope) *scope {
 		count += up.count
 	}
 	if count > localsMax {
-		Abort("the script has too many local variables")
+		Abort(ReasonDepth, "the script has too many local variables")
 	}
 	return &scope{name, v, up, count}
 }
@@ -193,7 +160,7 @@ func (r *run) execBlock(stmts []ast.Stmt, s *scope) (flow, []Value) {
 
 func (r *run) enterNesting() {
 	if r.depth++; r.depth > depthMax {
-		Abort("the script is nested too deeply")
+		Abort(ReasonDepth, "the script is nested too deeply")
 	}
 }
 
@@ -242,7 +209,7 @@ func (r *run) execStmt(stmt ast.Stmt, s *scope) (flow, []Value) {
 	case *ast.GenericForStmt:
 		return r.execGenericFor(stmt, s)
 	default:
-		Abort("line %d: this statement is not supported", stmt.Line())
+		Abort(ReasonSyntax, "line %d: this statement is not supported", stmt.Line())
 	}
 	return normal, nil
 }
@@ -301,17 +268,19 @@ func (r *run) execAssign(stmt *ast.AssignStmt, s *scope) {
 		switch target := target.(type) {
 		case *ast.IdentExpr:
 			found := s.find(target.Value)
-			if found == nil {
-				Abort("Script attempted to create global variable '%s'", target.Value)
+			setters[i] = func(v Value) {
+				if found == nil {
+					Fail("Script attempted to create global variable '%s'", target.Value)
+				}
+				found.value = v
 			}
-			setters[i] = func(v Value) { found.value = v }
 		case *ast.AttrGetExpr:
 			object, key := r.evalOperands(target.Object, target.Key, s)
-			t, ok := object.(*Table)
-			if !ok {
-				Abort("line %d: attempt to index a value that is not a table", target.Line())
-			}
 			setters[i] = func(v Value) {
+				t, ok := object.(*Table)
+				if !ok {
+					Fail("line %d: attempt to index a value that is not a table", target.Line())
+				}
 				if len(setters) == 1 { // with several targets, an earlier assignment may have changed the variables
 					r.abortIfLocalChanged(target.Object, object, s)
 					r.abortIfLocalChanged(target.Key, key, s)
@@ -319,7 +288,7 @@ func (r *run) execAssign(stmt *ast.AssignStmt, s *scope) {
 				r.setTableField(t, key, v)
 			}
 		default:
-			Abort("line %d: this cannot be assigned to", target.Line())
+			Abort(ReasonSyntax, "line %d: this cannot be assigned to", target.Line())
 		}
 	}
 	values := r.evalExprList(stmt.Rhs, s)
@@ -360,20 +329,20 @@ func isTruthy(v Value) bool { return v != nil && v != false }
 func mustBeFunction(v Value) *Func {
 	f, ok := v.(*Func)
 	if !ok {
-		Abort("attempt to call a value that is not a function")
+		Fail("attempt to call a value that is not a function")
 	}
 	return f
 }
 
 func (r *run) evalCall(e *ast.FuncCallExpr, s *scope) []Value {
 	if e.Func == nil {
-		Abort("line %d: methods are not supported", e.Line())
+		Abort(ReasonSyntax, "line %d: methods are not supported", e.Line())
 	}
 	f, ok := r.evalExpr(e.Func, s).(*Func)
-	if !ok {
-		Abort("line %d: attempt to call %s, which is not a function", e.Line(), describeExpr(e.Func))
-	}
 	args := r.evalExprList(e.Args, s)
+	if !ok {
+		Fail("line %d: attempt to call %s, which is not a function", e.Line(), describeExpr(e.Func))
+	}
 	r.chargeSteps(1 + len(args))
 	r.enterNesting()
 	defer r.leaveNesting()
@@ -401,7 +370,7 @@ func describeExpr(e ast.Expr) string {
 
 func (r *run) newClosure(e *ast.FunctionExpr, s *scope) *Func {
 	if e.ParList.HasVargs {
-		Abort("line %d: '...' is not supported", e.Line())
+		Abort(ReasonSyntax, "line %d: '...' is not supported", e.Line())
 	}
 	return &Func{func(args []Value) []Value {
 		inner := s

@@ -89,7 +89,7 @@ func TestScripts(t *testing.T) {
 		`return 1 + nil`:              "error: line 1: attempt to perform arithmetic on a value, which is not a number",
 		`return {} < 1`:               "error: attempt to compare table with number",
 		`x = 1`:                       "error: Script attempted to create global variable 'x'",
-		`return cjson.encode({})`:     "error: line 1: Script attempted to access nonexistent or unsupported global variable 'cjson'",
+		`return cjson.encode({})`:     "error: line 1: cjson is not supported",
 		`return string.rep("x", 1e9)`: "error: line 1: string.rep is not supported",
 		`return ("x"):len()`:          "error: line 1: methods are not supported",
 		`error({err = "mine"})`:       "error: mine",

@@ -39,7 +39,7 @@ func parseNumber(text string) (float64, bool) {
 	lower := strings.ToLower(digits)
 	if len(text) > numberBytesMax || strings.Contains(text, "\x00") || strings.HasPrefix(lower, "nan(") ||
 		lower == "nan" && digits != text {
-		Abort("converting %.20q to a number is not supported", text)
+		Abort(ReasonNumber, "converting %.20q to a number is not supported", text)
 	}
 	if strings.HasPrefix(lower, "0x") && !strings.Contains(lower, "p") {
 		text += "p0" // Go needs the exponent
@@ -58,7 +58,7 @@ func ToString(v Value) (string, bool) {
 			return strings.ToLower(strings.TrimPrefix(fmt.Sprint(v), "+")), true
 		}
 		if v != v {
-			Abort("the text of NaN is not supported: it depends on the processor")
+			Abort(ReasonNumber, "the text of NaN is not supported: it depends on the processor")
 		}
 		return strconv.FormatFloat(v, 'g', 14, 64), true
 	}
@@ -105,7 +105,7 @@ func (r *run) stringFormat(layout string, args []Value) string {
 		}
 		option := formatOption.FindStringSubmatch(rest)
 		if option == nil {
-			Abort("invalid or unsupported option in 'format'")
+			Abort(ReasonFormat, "invalid or unsupported option in 'format'")
 		}
 		r.chargeMemory(formatBytesMax)
 		piece := formatValue(option[1], option[2], option[3], option[4], args)
@@ -132,7 +132,7 @@ func formatValue(flags, width, precision, verb string, args []Value) string {
 		if math.IsInf(n, 0) || n != n {
 			text, _ := ToString(n)
 			if n > 0 && strings.ContainsAny(flags, "+ ") {
-				Abort("a sign for inf in 'format' is not supported")
+				Abort(ReasonFormat, "a sign for inf in 'format' is not supported")
 			}
 			return formatString(flags, width, "", text)
 		}
@@ -146,7 +146,7 @@ func formatValue(flags, width, precision, verb string, args []Value) string {
 			return fmt.Sprintf("%"+flags+width+precision+strings.Replace(verb, "u", "d", 1), uint64(int64(n)))
 		}
 	}
-	Abort("%%%s%s of %v in 'format' is not supported", flags, verb, n)
+	Abort(ReasonFormat, "%%%s%s of %v in 'format' is not supported", flags, verb, n)
 	return ""
 }
 

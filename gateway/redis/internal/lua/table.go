@@ -50,9 +50,9 @@ func (t *Table) Set(key, v Value) {
 	t.shrunk = t.shrunk || v == nil
 	switch {
 	case key == nil || n != n:
-		Abort("a key of a table is nil or NaN")
+		Fail("a key of a table is nil or NaN")
 	case t.library != "":
-		Abort("Attempt to modify a readonly table")
+		Fail("Attempt to modify a readonly table")
 	case positive && n <= float64(len(t.list)):
 		t.setListElement(int(n)-1, v)
 	case positive && n == float64(len(t.list)+1) && v != nil:
@@ -98,7 +98,7 @@ func (t *Table) setField(key, v Value) {
 // length implements Lua's # operator.
 func (t *Table) length() int {
 	if t.gaps+t.sparse > 0 {
-		Abort("the length of a list with gaps is not supported")
+		Abort(ReasonTableOrder, "the length of a list with gaps is not supported")
 	}
 	return len(t.list)
 }
@@ -107,11 +107,11 @@ func (t *Table) length() int {
 func (r *run) luaNext(args []Value) []Value {
 	t, after := tableArg(args), ValueAt(args, 1)
 	if size := len(t.list) - t.gaps + len(t.fields); size > 1 && (len(t.fields) > 0 || t.scattered) {
-		Abort("pairs and next are supported only for lists: the order of other keys is not that of Redis")
+		Abort(ReasonTableOrder, "pairs and next are supported only for lists: the order of other keys is not that of Redis")
 	}
 	from, inList := asListIndex(after)
 	if after != nil && t.Get(after) == nil && !t.shrunk {
-		Abort("invalid key to 'next'")
+		Fail("invalid key to 'next'")
 	}
 	for i := int(min(from, float64(len(t.list)))); (inList || after == nil) && i < len(t.list); i++ {
 		r.chargeSteps(1)

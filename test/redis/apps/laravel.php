@@ -1,0 +1,26 @@
+<?php // Laravel's session middleware. Nothing listens at the connections of its cache and its queue.
+error_reporting(E_ALL & ~E_DEPRECATED);
+require 'Illuminate/autoload.php';
+$env = parse_ini_string(getenv('DOTENV'));
+$app = new Illuminate\Foundation\Application(__DIR__);
+$app->instance('config', new Illuminate\Config\Repository([
+    'database' => ['redis' => eval('return [' . getenv('CONNECTION') . '];') + ['default' => ['host' => '127.0.0.1', 'port' => 1]]],
+    'cache' => ['prefix' => 'laravel_cache', 'stores' => ['redis' => ['driver' => 'redis', 'connection' => 'default']]],
+    'session' => [
+        'driver' => $env['SESSION_DRIVER'], 'connection' => $env['SESSION_CONNECTION'], 'lifetime' => getenv('TTL') / 60,
+        'expire_on_close' => true, 'lottery' => [2, 100], 'cookie' => 'session', 'path' => '/', 'domain' => null,
+    ],
+]));
+foreach (['Redis', 'Cache', 'Session'] as $part) {
+    $app->register("Illuminate\\$part\\{$part}ServiceProvider");
+}
+$app->make(Illuminate\Session\Middleware\StartSession::class)->handle(Illuminate\Http\Request::capture(), function ($request) {
+    $session = $request->session();
+    switch (parse_url($_SERVER['REQUEST_URI'], PHP_URL_PATH)) {
+        case '/login': $session->put('user', 'ada'); break;
+        case '/write': $session->increment('n'); break;
+        case '/logout': $session->invalidate(); break;
+        default: return new Illuminate\Http\Response($session->get('user', 'nobody') . ' ' . $session->get('n', 0));
+    }
+    return new Illuminate\Http\RedirectResponse('/');
+})->send();
