@@ -5,6 +5,7 @@ import (
 	"crypto/sha256"
 	"encoding/hex"
 	"errors"
+	"flag"
 	"fmt"
 	"math/rand/v2"
 	"slices"
@@ -24,6 +25,11 @@ const (
 	loginBytes    = 1 << 10
 	readsPerWrite = 9
 	loginTTL      = 24 * time.Hour
+)
+
+var (
+	readsFirst = flag.Bool("read-first", false, "read each login once before the measurement, which fills the caches")
+	loginShape = flag.String("shape", "", "measure only this table of the operation logins, such as logins or logins-new")
 )
 
 // loginStore is the session store of a web server. Its operations take the number of a login.
@@ -62,6 +68,11 @@ func compareLogins(ctx context.Context, r *harness.Run, cluster *nodes.Cluster, 
 	if err := errors.Join(forEachLogin(ctx, one.create), forEachLogin(ctx, theirs.write)); err != nil {
 		return err
 	}
+	if *readsFirst {
+		if err := errors.Join(forEachLogin(ctx, one.read), forEachLogin(ctx, theirs.read)); err != nil {
+			return err
+		}
+	}
 	for _, shape := range []struct {
 		name         string
 		ours, theirs harness.Operation
@@ -71,6 +82,9 @@ func compareLogins(ctx context.Context, r *harness.Run, cluster *nodes.Cluster, 
 		{"logins-at-random-nodes", balanced.use, theirs.use},
 		{"logins-new", one.addAny, theirs.addAny},
 	} {
+		if *loginShape != "" && *loginShape != shape.name {
+			continue
+		}
 		ours := loginSide("baton", r.Options, shape.ours, cluster.Meters())
 		if err := r.Compare(ctx, shape.name, ours, loginSide(etcd.name(), r.Options, shape.theirs, etcd.meters())); err != nil {
 			return err

@@ -43,7 +43,8 @@ type Server struct{ cfg Config }
 func New(cfg Config) *Server { return &Server{cfg} }
 
 // Accepts reports whether a request is of a kind that needs no owner. No code of the application may be entitled to see it,
-// and its caller must be allowed to make it, so that only an owner ever denies a permission for a method.
+// and its caller must be allowed to make it, so that only an owner ever denies a permission for a method. Serve also looks for
+// the types of other nodes, which costs more.
 func (s *Server) Accepts(req *wire.UnownedReq) bool {
 	app, call := s.cfg.App, req.GetCall()
 	isOfKeys := req.GetClose() || kv.IsRead(call.GetMethod()) || kv.IsWrite(call.GetMethod())
@@ -52,13 +53,13 @@ func (s *Server) Accepts(req *wire.UnownedReq) bool {
 	}
 	get := app.Method(kv.MethodGet) // it stands for all key methods, and is not quick behind middleware
 	isAllowed := !get.Internal || call.GetCaller().GetPermission() == wire.Permission_PERMISSION_INTERNAL
-	return get.Builtin && get.Quick && isAllowed && !app.HasType(req.GetSession())
+	return get.Builtin && get.Quick && isAllowed && !app.TypeOf(req.GetSession()).IsKnown
 }
 
 // Serve runs a request, unless its session needs an owner. A refusal in the response is not recorded under the request's
 // idempotency key. After an error a write may still take effect, and may be repeated under the same key.
 func (s *Server) Serve(ctx context.Context, req *wire.UnownedReq) (*wire.UnownedResp, error) {
-	if !s.Accepts(req) {
+	if !s.Accepts(req) || s.cfg.App.HasType(req.GetSession()) {
 		return needsOwner(), nil
 	}
 	for n := range attemptsMax {
