@@ -60,7 +60,8 @@ func (a adapter) FindCtx(ctx context.Context, token string) (data []byte, found 
 	err := a.withRequest(ctx, func(r *request) error {
 		id, codec := a.idOf(token), a.manager.Codec
 		contents, err := a.cfg.Client.Session(id).GetAll(ctx)
-		if err != nil || contents.Deadline.Before(time.Now()) { // just after an outage, the cluster's clock is behind
+		isSealed := contents.User == id
+		if err != nil || isSealed || contents.Deadline.Before(time.Now()) { // just after an outage, the cluster's clock is behind
 			return ignoreGone(err)
 		}
 		values, err := decodeFields(codec, contents.Keys)

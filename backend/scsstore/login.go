@@ -17,8 +17,8 @@ import (
 // errNoCookie means that a login has ended, but that its request has lost nothing.
 var errNoCookie = errors.New("scsstore: the login has ended during the request")
 
-// renewalsMax bounds how often a login is copied to its new id, while other requests go on changing it.
-const renewalsMax = 8
+// sealTime is how long a sealed session lasts if its renewal does not finish.
+const sealTime = time.Minute
 
 // login is what one request knows of its login.
 type login struct {
@@ -88,14 +88,23 @@ func (l *login) change(ctx context.Context, next backend.Contents) (err error) {
 		_, _, err = l.client.Session(l.id).Get(ctx, fieldPrefix)
 	}
 	switch {
-	case err != nil && !isOutdated(err) && l.isLogout(next): // a full cluster stores no fields, but still deletes
-		return cmp.Or(l.end(ctx, l.id), errNoCookie)
+	case err != nil && l.isLogout(next):
+		return cmp.Or(l.endUnlessLoggedOut(ctx), errNoCookie)
 	case !isOutdated(err):
 		return err
-	case hasChanges && !l.isLogout(next):
+	case hasChanges:
 		return ErrEnded
 	}
 	return errNoCookie
+}
+
+// endUnlessLoggedOut follows a logout that could not be stored: the user has changed, or the cluster is full.
+func (l *login) endUnlessLoggedOut(ctx context.Context) error {
+	current, err := l.client.Session(l.id).Peek(context.WithoutCancel(ctx))
+	if current.User == "" {
+		return ignoreGone(err)
+	}
+	return l.end(ctx, l.id)
 }
 
 // renew moves the login to a new id. It creates the new session before it ends the old one, so a list of the user's logins
@@ -108,29 +117,42 @@ func (l *login) renew(ctx context.Context, id string, next backend.Contents) err
 		return l.create(ctx, id, next)
 	}
 	ctx = context.WithoutCancel(ctx)
-	old, changes, version := l.client.Session(l.id), l.changesTo(next), l.known.Version
-	for range renewalsMax {
-		if err := l.create(ctx, id, next); err != nil {
-			return err
-		}
-		if err := old.Update(ctx, backend.Update{IfVersion: &version, Deadline: new(time.Unix(0, 0))}); !isOutdated(err) {
-			return err
-		}
-		current, err := old.Peek(ctx)
-		hasEnded := err != nil || current.User != l.known.User
-		switch {
-		case ignoreGone(err) != nil:
-			return err
-		case hasEnded && l.known.User == "": // no login returns: the user may have sent her password twice
-			return nil
-		case hasEnded:
-			return cmp.Or(l.end(ctx, id), ErrEnded)
-		case !changes.Clear:
-			next.Keys = applyChanges(current.Keys, changes)
-		}
-		version = current.Version
+	switch err := l.move(ctx, id, next); {
+	case err == nil:
+		return nil
+	case !isOutdated(err): // the application has given up the old id, whether or not the new one is stored
+		return errors.Join(err, l.end(ctx, l.id))
+	case l.known.User == "": // no login returns: the user may have sent her password twice
+		return nil
 	}
-	return cmp.Or(l.end(ctx, id), errors.New("scsstore: the token was not renewed, because other requests keep changing the login"))
+	return cmp.Or(l.end(ctx, id), ErrEnded)
+}
+
+// move creates the new session, and ends the old one. If other requests have changed the old session, it seals that session,
+// and copies their changes. A sealed session has its own id for its user, so no request can load or change it.
+func (l *login) move(ctx context.Context, id string, next backend.Contents) error {
+	if err := l.create(ctx, id, next); err != nil {
+		return err
+	}
+	old, changes, past := l.client.Session(l.id), l.changesTo(next), new(time.Unix(0, 0))
+	if changes.Clear {
+		return old.Update(ctx, backend.Update{IfUser: &l.known.User, Deadline: past})
+	}
+	if err := old.Update(ctx, backend.Update{IfVersion: &l.known.Version, Deadline: past}); !isOutdated(err) {
+		return err
+	}
+	if err := old.Update(ctx, backend.Update{IfUser: &l.known.User, User: &l.id, TTL: sealTime}); err != nil {
+		return err
+	}
+	sealed, err := old.Peek(ctx)
+	if err != nil {
+		return err
+	}
+	merged := backend.Update{Clear: true, Set: applyChanges(sealed.Keys, changes)}
+	if err := l.client.Session(id).Update(ctx, merged); err != nil {
+		return err
+	}
+	return old.Update(ctx, backend.Update{Deadline: past})
 }
 
 func applyChanges(keys map[string][]byte, u backend.Update) map[string][]byte {

@@ -137,7 +137,9 @@ func (s *Store) listIDs(ctx context.Context, user string) (ids []string, _ error
 			return nil, err
 		}
 		for _, session := range page.Sessions {
-			ids = append(ids, session.ID)
+			if len(session.ID) == len(s.cfg.Prefix)+2*idBytes { // otherwise it is of a site with a longer prefix
+				ids = append(ids, session.ID)
+			}
 		}
 		if o.After = page.Next; o.After == "" {
 			return ids, nil

@@ -31,18 +31,20 @@ type fixture struct {
 }
 
 var table = map[string]func(fixture, *testing.T){
-	"parallel changes":       fixture.testParallelChanges,
-	"reads store nothing":    fixture.testReadsStoreNothing,
-	"users never mix":        fixture.testUsersNeverMix,
-	"a logout is final":      fixture.testLogoutIsFinal,
-	"a logout can repeat":    fixture.testLogoutCanRepeat,
-	"a new id":               fixture.testNewID,
-	"lists":                  fixture.testLists,
-	"access":                 fixture.testAccess,
-	"remember me":            fixture.testRememberMe,
-	"idle timeout":           fixture.testIdleTimeout,
-	"absolute timeout":       fixture.testAbsoluteTimeout,
-	"like the library's own": fixture.testLikeOwnStore,
+	"parallel changes":           fixture.testParallelChanges,
+	"reads store nothing":        fixture.testReadsStoreNothing,
+	"users never mix":            fixture.testUsersNeverMix,
+	"a logout is final":          fixture.testLogoutIsFinal,
+	"a logout can repeat":        fixture.testLogoutCanRepeat,
+	"a new id":                   fixture.testNewID,
+	"a new id beside writers":    fixture.testNewIDBesideWriters,
+	"a logout beside a new user": fixture.testLogoutBesideNewUser,
+	"lists":                      fixture.testLists,
+	"access":                     fixture.testAccess,
+	"remember me":                fixture.testRememberMe,
+	"idle timeout":               fixture.testIdleTimeout,
+	"absolute timeout":           fixture.testAbsoluteTimeout,
+	"like the library's own":     fixture.testLikeOwnStore,
 }
 
 func TestStores(t *testing.T) {
@@ -79,6 +81,11 @@ func TestStores(t *testing.T) {
 			}
 		}
 	})
+	if f, ok := fixtures["express"]; ok { // as on a WebSocket, no save follows
+		b := f.logIn(t, "late", "put device phone")
+		_ = b.fetch("respond", "renew")
+		f.awaitEnd(t, "late")
+	}
 	t.Run("kills", func(t *testing.T) { testKills(t, c, fixtures) })
 	t.Run("outage", func(t *testing.T) { testOutage(t, c, fixtures) })
 }
@@ -185,7 +192,6 @@ func (f fixture) testNewID(t *testing.T) {
 	b.do("put a 2", "delete b")
 	b.accept(renewer())
 	b.wantNoCookie(reader(), false)
-	b.wantNoCookie(former.fetch(), false)
 	b.want("a:2 c:3 user:ada")
 	former.want("")
 
@@ -197,11 +203,41 @@ func (f fixture) testNewID(t *testing.T) {
 	guest.want("cart:tea user:ada")
 }
 
+// Whoever has the old cookie cannot prevent a renewal by writing, and no write that has succeeded is lost.
+func (f fixture) testNewIDBesideWriters(t *testing.T) {
+	b := f.logIn(t, "ada")
+	former, renewer := *b, b.begin("renew", "wait")
+	var written [4]int
+	var writers sync.WaitGroup
+	for i := range written {
+		former.do(fmt.Sprintf("put %d 0", i))
+		writers.Go(func() {
+			for written[i] < 1000 && former.fetch(fmt.Sprintf("put %d %d", i, written[i]+1)).Fields["user"] == "ada" {
+				written[i]++
+			}
+		})
+	}
+	renewed := renewer()
+	writers.Wait()
+	b.accept(renewed)
+	b.want(fmt.Sprintf("0:%d 1:%d 2:%d 3:%d user:ada", written[0], written[1], written[2], written[3]))
+	former.want("")
+}
+
+func (f fixture) testLogoutBesideNewUser(t *testing.T) {
+	b := f.logIn(t, "ada")
+	logout := b.begin("wait", "delete user")
+	b.do("put user admin")
+	b.accept(logout())
+	b.want("")
+}
+
 func (f fixture) testLists(t *testing.T) {
 	devices := map[string]*browser{}
 	for _, name := range []string{"phone", "laptop", "tablet"} {
 		devices[name] = f.logIn(t, "lister", "put device "+name)
 	}
+	f.with(t, func(s *settings) { s.Prefix += "other:" }).logIn(t, "lister", "put device phone")
 	phone, ids := devices["phone"], map[string]string{}
 	for _, l := range phone.do("list lister").Logins {
 		ids[l.Device] = l.ID
@@ -293,7 +329,7 @@ func (f fixture) testLikeOwnStore(t *testing.T) {
 		}
 		got, want := pair[0].do(request...), pair[1].do(request...)
 		hasValue := func(c *http.Cookie) bool { return c.Value != "" }
-		if !maps.Equal(got.Fields, want.Fields) ||
+		if !maps.Equal(got.Fields, want.Fields) || (pair[0].cookie == "") != (pair[1].cookie == "") ||
 			slices.ContainsFunc(got.cookies, hasValue) != slices.ContainsFunc(want.cookies, hasValue) {
 			t.Fatalf("request %d, %q: got %v, want %v", len(history), request, got, want)
 		}

@@ -2,7 +2,7 @@
 import { createHmac } from 'node:crypto'
 import type { Request, RequestHandler, Response } from 'express'
 import session, { type SessionData, type SessionOptions } from 'express-session'
-import { type BackEnd, backEnd, type Contents } from './backend.js'
+import { type BackEnd, backEnd, BatonError, type Contents } from './backend.js'
 import { holdResponse } from './express/held-response.js'
 import { fieldPrefix, Login, LoginEndedError, read } from './express/login.js'
 
@@ -34,13 +34,14 @@ type Callback<T = void> = (error?: unknown, value?: T) => void
 
 /** How often `endAll` lists the logins at most. It repeats that because a login may get a new id meanwhile. */
 const endRoundsMax = 20
+const idDigits = 32
 /** A hundred years. */
 const ttlSecondsMax = 3_155_760_000
 
 /**
  * Keeps the sessions of express-session in Baton. A request stores only the top-level fields that it has changed, so
  * parallel requests keep each other's changes. A request that has loaded a login before a logout cannot bring it back.
- * `all`, `length` and `clear` are not supported.
+ * `all`, `length`, `clear` and `touch` are not supported.
  */
 export class LoginStore extends session.Store {
   readonly #options: LoginStoreOptions
@@ -48,6 +49,8 @@ export class LoginStore extends session.Store {
   readonly #prefix: string
   /** By request, and by each result of `get`. A session object keeps its own after a `reload`. */
   readonly #logins = new WeakMap<object, Login>()
+  /** The requests that are sure to be saved, because their responses have not begun. */
+  readonly #awaitingResponse = new WeakSet<Request>()
 
   /** Throws a TypeError if an option is invalid. */
   constructor(options: LoginStoreOptions) {
@@ -142,15 +145,23 @@ export class LoginStore extends session.Store {
     callBack(callback, () => this.#client.session(this.#idOf(sid)).destroy())
   }
 
-  /** The former session ends when the new one is stored, so that a logout in between still reaches it. */
+  /**
+   * Before a response, the former session ends when the new one is stored, so that a logout in between still reaches it.
+   * Otherwise no save may follow, and it ends at once.
+   */
   override regenerate(req: Request, callback: Callback): void {
-    callBack(callback, async () => this.generate(req))
+    callBack(callback, async () => {
+      if (!this.#awaitingResponse.has(req)) await this.#loginOf(req).giveUp()
+      this.generate(req)
+    })
   }
 
   #saveBeforeResponse(req: Request, res: Response, options: SessionOptions, fail: Callback): void {
     const firstSID = req.sessionID
     const dropCookie = () => Object.assign(req, { sessionID: undefined }) // express-session then ignores the session
+    if (!Reflect.get(req, 'upgrade')) this.#awaitingResponse.add(req)
     const save = (): Promise<unknown> | undefined => {
+      this.#awaitingResponse.delete(req)
       if (typeof req.sessionID !== 'string') return
       const login = this.#loginOf(req)
       const id = this.#idOf(req.sessionID)
@@ -166,7 +177,7 @@ export class LoginStore extends session.Store {
     }
     holdResponse(res, save, error => {
       dropCookie()
-      fail(error)
+      fail(asServerError(error))
     })
   }
 
@@ -175,7 +186,7 @@ export class LoginStore extends session.Store {
    * because a client that may open sessions could otherwise store a login for a cookie of its choice.
    */
   #idOf(sid: string): string {
-    return this.#prefix + createHmac('sha256', this.#options.secret).update(sid).digest('hex').slice(0, 32)
+    return this.#prefix + createHmac('sha256', this.#options.secret).update(sid).digest('hex').slice(0, idDigits)
   }
 
   #loginOf(owner: object): Login {
@@ -186,7 +197,7 @@ export class LoginStore extends session.Store {
   async #listIDs(user: string | number): Promise<string[]> {
     const ids = []
     for await (const { id } of this.#client.list(this.#prefix, { identity: nameOf(user) })) ids.push(id)
-    return ids
+    return ids.filter(id => id.length === this.#prefix.length + idDigits) // others are of a site with a longer prefix
   }
 
   /** Each field is one key, which holds its JSON as a text. */
@@ -226,10 +237,17 @@ function nameOf(user: unknown): string {
   return String(user ?? '')
 }
 
+/** Express responds with an error's `status`. A 401 for the site's API token must not look like the visitor's logout. */
+function asServerError(error: unknown): unknown {
+  return error instanceof BatonError
+    ? new Error(`the session store has failed: ${error.message}`, { cause: error })
+    : error
+}
+
 /** Calls `callback` outside of the promise, so that its exceptions are not taken for failures of `run`. */
 function callBack<T>(callback: Callback<T> | undefined, run: () => Promise<T>): void {
   run().then(
     value => callback && process.nextTick(callback, null, value),
-    error => callback && process.nextTick(callback, error),
+    error => callback && process.nextTick(callback, asServerError(error)),
   )
 }

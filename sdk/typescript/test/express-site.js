@@ -37,6 +37,7 @@ const steps = {
   save: req => call(req, 'save'),
   remember: req => (req.session.cookie.maxAge = 365 * 86_400_000),
   wait: (_, gate) => fetch(site.Gates + gate),
+  respond: req => new Promise(sent => req.res.on('finish', sent).end()),
   stream: req => req.res.write(' '),
   list: async (req, user) =>
     (req.logins = (await store.list(user, req)).map(l => ({ ...l, device: l.session.device }))),
@@ -53,6 +54,7 @@ express()
       const [name, ...args] = step.split(' ')
       await steps[name](req, ...args)
     }
+    if (res.writableEnded) return
     const { cookie, ...fields } = req.session ?? {}
     const body = JSON.stringify({ fields, logins: req.logins })
     if (req.query.do) res.end(body)

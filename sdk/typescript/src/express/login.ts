@@ -4,8 +4,8 @@ import { type BackEnd, BatonError, type Contents, type Update } from '../backend
 /** Begins the key of each field, so that a field may have a name that no key may have. */
 export const fieldPrefix = '.'
 
-/** How often a login is copied to its new id at most, while other requests go on changing it. */
-const renewalsMax = 8
+/** How long a sealed session lasts if its renewal does not finish. */
+const sealSeconds = 60
 
 /**
  * The error of a request whose changes were not stored, because its login has ended, or has got another id or another
@@ -20,10 +20,11 @@ export class LoginEndedError extends Error {
   }
 }
 
-/** Returns the contents of a session, or undefined if there is none. */
+/** Returns the contents of a session, or undefined if there is none. Only `peek` finds a sealed session. */
 export async function read(client: BackEnd, id: string, peek: boolean): Promise<Contents | undefined> {
   try {
     const contents = await client.session(id).getAll({ peek })
+    if (contents.user === id && !peek) return undefined
     // Just after an outage, the cluster's clock is behind.
     return contents.deadline && contents.deadline <= new Date() ? undefined : contents
   } catch (error) {
@@ -80,6 +81,14 @@ export class Login {
     this.hasEnded = true
   }
 
+  /** Ends the login after its pending saves. If another request has done so first, this one cannot store a user afterwards. */
+  giveUp(): Promise<void> {
+    const run = async () => {
+      if (this.id && (await this.client.session(this.id).destroy())) this.id = ''
+    }
+    return (this.#lastSave = this.#lastSave.then(run, run))
+  }
+
   async #create(id: string, { keys, user, ttlSeconds, deadline }: Contents): Promise<void> {
     await this.client.session(id).update({ clear: true, set: keys, user, ttlSeconds, deadline }, { open: true })
     this.hasEnded = false
@@ -114,9 +123,13 @@ export class Login {
 
   async #change(next: Contents): Promise<void> {
     const updating = this.#tryUpdate(this.#changesTo(next))
-    // A full cluster stores no fields, but still deletes.
-    if (this.#isLogout(next)) this.hasEnded = !(await updating.catch(() => this.end()))
-    else if (!(await updating)) throw new LoginEndedError()
+    if (!this.#isLogout(next)) {
+      if (!(await updating)) throw new LoginEndedError()
+    } else if (!(await updating.catch(() => false))) {
+      // The user has changed, or the cluster is full.
+      if ((await read(this.client, this.id, true))?.user) await this.end()
+      this.hasEnded = true
+    }
   }
 
   /**
@@ -128,23 +141,34 @@ export class Login {
       await this.end()
       return this.#create(id, next)
     }
-    const changes = this.#changesTo(next)
-    let { version } = this.known
-    let failure = new Error('the id was not renewed, because other requests keep changing the login')
-    for (let attempt = 0; attempt < renewalsMax; attempt++) {
-      await this.#create(id, next)
-      if (await this.#tryUpdate({ ifVersion: version, deadline: new Date(0) })) return
-      const current = await read(this.client, this.id, true)
-      if (current?.user !== this.known.user) {
-        if (this.known.user === '') return // no login returns: the user may have sent her password twice
-        failure = new LoginEndedError()
-        break
+    try {
+      await this.#move(id, next)
+    } catch (error) {
+      if (!isOutdated(error)) {
+        await this.end() // the application has given up the old id, whether or not the new one is stored
+        throw error
       }
-      for (const key of changes.delete) delete current.keys[key]
-      if (!changes.clear) next = { ...next, keys: { ...current.keys, ...changes.set } }
-      version = current.version
+      if (this.known.user === '') return // no login returns: the user may have sent her password twice
+      await this.client.session(id).destroy()
+      throw new LoginEndedError()
     }
-    await this.client.session(id).destroy()
-    throw failure
+  }
+
+  /**
+   * Creates the new session, and ends the old one. If other requests have changed the old session, it seals that
+   * session, and copies their changes. A sealed session has its own id for its user, so no request can load or change it.
+   */
+  async #move(id: string, next: Contents): Promise<unknown> {
+    const old = this.client.session(this.id)
+    const changes = this.#changesTo(next)
+    const deadline = new Date(0)
+    await this.#create(id, next)
+    if (changes.clear) return old.update({ ifUser: this.known.user, deadline })
+    if (await this.#tryUpdate({ ifVersion: this.known.version, deadline })) return
+    await old.update({ ifUser: this.known.user, user: this.id, ttlSeconds: sealSeconds })
+    const { keys } = await old.getAll({ peek: true })
+    for (const key of changes.delete) delete keys[key]
+    await this.client.session(id).update({ clear: true, set: { ...keys, ...changes.set } })
+    return old.update({ deadline })
   }
 }

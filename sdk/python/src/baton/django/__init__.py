@@ -15,12 +15,12 @@ from typing import Any, NamedTuple
 from asgiref.sync import sync_to_async
 from django.conf import settings  # type: ignore[import-untyped]
 from django.contrib.sessions import middleware  # type: ignore[import-untyped]
-from django.contrib.sessions.backends.base import VALID_KEY_CHARS, CreateError, SessionBase, UpdateError  # type: ignore[import-untyped]
+from django.contrib.sessions.backends.base import VALID_KEY_CHARS, CreateError, SessionBase  # type: ignore[import-untyped]
 from django.utils.crypto import get_random_string  # type: ignore[import-untyped]
 
 from baton import Contents
 
-from ._login import Login, read
+from ._login import EXPIRY_KEY, Login, read
 from ._settings import load_options
 
 __all__ = ["ListedLogin", "SessionMiddleware", "SessionStore", "end_login", "end_logins", "list_logins"]
@@ -41,9 +41,8 @@ class SessionStore(SessionBase):  # type: ignore[misc]
         super().__init__(session_key)
         self._options = load_options()
         self._login = Login(self._options.client)
-        #: The middleware has yet to save the session, or has begun to.
+        #: The middleware has yet to save the session.
         self._is_handling = False
-        self._is_responding = False
         #: Another request has ended the login, and may have given the browser a newer cookie.
         self._is_outdated = False
 
@@ -52,33 +51,30 @@ class SessionStore(SessionBase):  # type: ignore[misc]
         contents = read(self._options.client, id, peek=False) if self.session_key else None
         if contents is None:
             self._session_key = None
-            self._is_outdated = True
             return {}
         self._login = Login(self._options.client, id, contents)
         return self._decode_fields(contents)
 
     def exists(self, session_key: str | None) -> bool:
-        return read(self._options.client, self._options.id_of(session_key or ""), peek=True) is not None
+        id = self._login.id if session_key == self.session_key else ""  # the new key of cycle_key may not be stored yet
+        return read(self._options.client, id or self._options.id_of(session_key or ""), peek=True) is not None
 
     def create(self) -> None:
-        if not self._login.known.user or self.exists(self.session_key):  # otherwise the copy would undo a logout
+        would_undo_logout = self._login.known.user and not self.exists(self.session_key)
+        if not would_undo_logout and not self._is_cycling():
             self._login = Login(self._options.client)
         self._choose_key()
         self._store(self._get_session(no_load=True))
 
     def save(self, must_create: bool = False) -> None:
         data = self._get_session(no_load=must_create)
-        if (
-            self._is_responding and self._is_outdated and not data
-        ):  # SESSION_SAVE_EVERY_REQUEST would replace the cookie
-            return
         if self.session_key is None:
             self._choose_key()
         elif must_create:
             if self.exists(self.session_key):
                 raise CreateError
         elif not self._knows_stored_login():
-            raise UpdateError("the login has ended")
+            self._choose_key()  # after `clear`, so nothing of the ended login returns
         self._store(data)
 
     def delete(self, session_key: str | None = None) -> None:
@@ -104,6 +100,9 @@ class SessionStore(SessionBase):  # type: ignore[misc]
     def clear_expired(cls) -> None:
         """Does nothing, because the cluster removes expired sessions."""
 
+    def _is_cycling(self) -> bool:
+        return self._login.id not in ("", self._options.id_of(self.session_key or ""))
+
     def _knows_stored_login(self) -> bool:
         if self.session_key and not self._login.id:  # `clear` skips the load
             self.load()
@@ -122,7 +121,7 @@ class SessionStore(SessionBase):  # type: ignore[misc]
         else:
             deadline = self.get_expiry_date(expiry=expiry).astimezone(timezone.utc)
             next = Contents(keys, user, "never", deadline.replace(microsecond=deadline.microsecond // 1000 * 1000))
-        has_chosen_expiry = keys.get(_key_of(_EXPIRY)) != self._login.known.keys.get(_key_of(_EXPIRY))
+        has_chosen_expiry = keys.get(EXPIRY_KEY) != self._login.known.keys.get(EXPIRY_KEY)
         self._is_outdated = not self._login.save(
             self._options.id_of(self.session_key), next, has_chosen_expiry=has_chosen_expiry
         )
@@ -135,8 +134,11 @@ class SessionStore(SessionBase):  # type: ignore[misc]
 
     def _decode_fields(self, contents: Contents) -> dict[str, Any]:
         data: dict[str, Any] = {}
-        for text in contents.keys.values():
-            data |= self.serializer().loads(text.encode("latin-1"))
+        try:
+            for text in contents.keys.values():
+                data |= self.serializer().loads(text.encode("latin-1"))
+        except Exception:  # as in Django's own stores, after a change of the serializer
+            return {}
         return data
 
 
@@ -149,9 +151,12 @@ class SessionMiddleware(middleware.SessionMiddleware):  # type: ignore[misc]
 
     def process_response(self, request: Any, response: Any) -> Any:
         request.session._is_handling = False
-        request.session._is_responding = True
         response = super().process_response(request, response)
-        if getattr(request.session, "_is_outdated", False):
+        if not isinstance(request.session, SessionStore):
+            return response
+        if request.session._is_cycling():  # Django saves nothing after an error
+            request.session._login.end()
+        if request.session._is_outdated:
             response.cookies.pop(settings.SESSION_COOKIE_NAME, None)
         return response
 
@@ -191,7 +196,9 @@ def end_logins(user: Any, *, keep: SessionStore | None = None) -> None:
 
 
 def _list_ids(user: Any) -> list[str]:
-    return list(load_options().client.list(load_options().prefix, identity=_name_of(user)))
+    options = load_options()
+    length = len(options.id_of(""))  # other ids are of a site with a longer prefix
+    return [id for id in options.client.list(options.prefix, identity=_name_of(user)) if len(id) == length]
 
 
 def _stored_id(session: SessionStore | None) -> str:

@@ -1,7 +1,7 @@
 """The stores for scs and express-session follow the same rules as this file. test/logins checks all three."""
 
 import time
-from dataclasses import replace
+from contextlib import suppress
 from datetime import datetime, timezone
 from typing import Any
 
@@ -9,17 +9,21 @@ from django.contrib.sessions.backends.base import UpdateError  # type: ignore[im
 
 from baton import BackEnd, BatonError, ConditionFailedError, Contents, UnknownSessionError
 
-# How often a login is copied to its new id at most, while other requests go on changing it.
-_RENEWALS_MAX = 8
+EXPIRY_KEY = "._session_expiry"
+# How long a sealed session lasts if its renewal does not finish.
+_SEAL_SECONDS = 60
 _LONG_AGO = datetime.fromtimestamp(0, timezone.utc)
 _ENDED = "the login has ended or changed its user during the request, so the changes were not stored"
 _NOTHING = Contents({}, "", "never", "never")
 
 
 def read(client: BackEnd, id: str, *, peek: bool) -> Contents | None:
+    """Only `peek` finds a sealed session."""
     try:
         contents = client.session(id).get_all(peek=peek)
     except UnknownSessionError:
+        return None
+    if contents.user == id and not peek:
         return None
     # Just after an outage, the cluster's clock is behind.
     return None if contents.deadline != "never" and contents.deadline.timestamp() <= time.time() else contents
@@ -78,11 +82,8 @@ class Login:
         expiry = {"ttl": next.ttl, "deadline": next.deadline}
         if has_chosen_expiry or "clear" in changes:
             changes |= expiry
-        elif (next.ttl, next.deadline) != (self.known.ttl, self.known.deadline):
-            # Each save moves the deadline. If another request has saved meanwhile, it may have chosen a later one.
-            version = self.known.version or self._read_version_if_unchanged()
-            if self._try_update(**changes, **expiry, if_version=version):
-                return True
+        elif (next.ttl, next.deadline) != (self.known.ttl, self.known.deadline) and self._try_prolong(changes | expiry):
+            return True
         if not any(changes.values()):  # the cookie is about to be sent again
             return read(self._client, self.id, peek=False) is not None
         if self._is_logout(next):
@@ -92,16 +93,23 @@ class Login:
         return True
 
     def _log_out(self, changes: dict[str, Any]) -> bool:
-        try:
-            return self._try_update(**changes)
-        except BatonError:  # a full cluster stores no fields, but still deletes
-            self._client.session(self.id).destroy()
-            return False
-
-    def _read_version_if_unchanged(self) -> str:
-        """Returns the version of what this request has stored, or "" if the session has other keys by now."""
+        with suppress(BatonError):
+            if self._try_update(**changes):
+                return True
+        # The user has changed, or the cluster is full.
         current = read(self._client, self.id, peek=True)
-        return current.version if current and current.keys == self.known.keys else ""
+        if current and current.user:
+            self._client.session(self.id).destroy()
+        return False
+
+    def _try_prolong(self, update: dict[str, Any]) -> bool:
+        """Each save moves the deadline, unless another request has chosen an expiry meanwhile."""
+        if self.known.version and self._try_update(**update, if_version=self.known.version):
+            return True
+        current = read(self._client, self.id, peek=True)
+        if current is None or current.keys.get(EXPIRY_KEY) != self.known.keys.get(EXPIRY_KEY):
+            return False
+        return self._try_update(**update, if_version=current.version)
 
     def _renew(self, id: str, next: Contents) -> None:
         """Moves the login to a new id.
@@ -112,21 +120,29 @@ class Login:
         if self._is_logout(next):
             self.end()
             return self._create(id, next)
-        changes, version = self._changes_to(next), self.known.version
-        failure = "the key was not renewed, because other requests keep changing the login"
-        for _ in range(_RENEWALS_MAX):
-            self._create(id, next)
-            if self._try_update(if_version=version, deadline=_LONG_AGO):
+        try:
+            self._move(id, next)
+        except (ConditionFailedError, UnknownSessionError):
+            if self.known.user == "":  # no login returns: the user may have sent her password twice
                 return
-            current = read(self._client, self.id, peek=True)
-            if current is None or current.user != self.known.user:
-                if self.known.user == "":  # no login returns: the user may have sent her password twice
-                    return
-                failure = _ENDED
-                break
-            if "clear" not in changes:
-                kept = {key: value for key, value in current.keys.items() if key not in changes["delete"]}
-                next = replace(next, keys=kept | changes["set"])
-            version = current.version
-        self._client.session(id).destroy()
-        raise UpdateError(failure)
+            self._client.session(id).destroy()
+            raise UpdateError(_ENDED) from None
+        except BatonError:  # the application has given up the old id, whether or not the new one is stored
+            self.end()
+            raise
+
+    def _move(self, id: str, next: Contents) -> None:
+        """Creates the new session, and ends the old one.
+
+        If other requests have changed the old session, it seals that session, and copies their changes. A sealed session has
+        its own id for its user, so no request can load or change it.
+        """
+        old, changes = self._client.session(self.id), self._changes_to(next)
+        self._create(id, next)
+        if "clear" in changes:
+            old.update(if_user=self.known.user, deadline=_LONG_AGO)
+        elif not self._try_update(if_version=self.known.version, deadline=_LONG_AGO):
+            old.update(if_user=self.known.user, user=self.id, ttl=_SEAL_SECONDS)
+            kept = {key: value for key, value in old.get_all(peek=True).keys.items() if key not in changes["delete"]}
+            self._client.session(id).update(kept | changes["set"], clear=True)
+            old.update(deadline=_LONG_AGO)
