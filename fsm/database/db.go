@@ -169,9 +169,12 @@ func (db *DB) getBelow(layers []table.Source, key []byte) ([]byte, bool) {
 }
 
 // probe lets the cache learn where the table of a key begins. Commands look into several tables that are usually empty,
-// and those then cost no further read. It reports false if the cache has learnt that before.
+// and those then cost no further read. It reports false if the cache has learnt nothing new.
 func (db *DB) probe(key []byte) bool {
 	if len(key) == 0 || !db.cache.isFirstMiss(key[0]) {
+		return false
+	}
+	if db.gaps.areIn(key[0]) { // a queue begins with many deleted keys, which the probe would visit after each write-back
 		return false
 	}
 	c := cursor{db: db, reader: db.pebble, cache: &db.cache, to: table.Key(key[:1]).PrefixEnd()}

@@ -44,6 +44,13 @@ func (g *gaps) skip(from []byte) []byte {
 	return from
 }
 
+// areIn reports whether a table has gaps.
+func (g *gaps) areIn(table byte) bool {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return len(g.byTable[table]) > 0
+}
+
 // add records that first is the first key in [from, to), or that there is none if first is nil.
 func (g *gaps) add(from, first, to []byte) {
 	if first != nil {
