@@ -110,13 +110,11 @@ func (c *redisCopy) run(ctx context.Context, con *console, other redis.Remote, o
 	}
 	switch {
 	case errors.Is(err, redis.ErrConflict):
-		return localError{fmt.Errorf("%w: if no application uses the target's keys, choose --replace or --keep", err)}
+		return localError{fmt.Errorf("%w: if no application uses the target's keys, add --replace, or --keep if they are newer", err)}
 	case err != nil && n.Copied > 0:
 		return localError{fmt.Errorf("%w; do not switch yet: remove the cause, and run the command again", err)}
 	case err != nil:
 		return localError{err}
-	case n.Copied+n.Kept == 0:
-		con.logf("no key in database %d matches %q: check --match, and the database at the end of the address", cfg.From.DB, c.match)
 	case c.shard:
 		con.logf("that was one shard: the copy is complete when each primary has had its turn")
 	}
@@ -136,6 +134,9 @@ func parseRedisURL(con *console, text string) (redis.Remote, error) {
 	u, err := url.Parse(text)
 	if err != nil || u.Hostname() == "" || u.Scheme != "redis" && u.Scheme != "rediss" {
 		return redis.Remote{}, fmt.Errorf("invalid Redis URL %q: want redis://HOST:PORT", text)
+	}
+	if u.RawQuery != "" {
+		return redis.Remote{}, errors.New("the URL has options after ?, which are not supported: want redis://HOST:PORT/DB")
 	}
 	if _, has := u.User.Password(); has {
 		return redis.Remote{}, errors.New(

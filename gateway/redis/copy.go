@@ -60,13 +60,14 @@ const (
 	// copyWorkers is how many pages are copied at once. Their writes share the target's commits.
 	copyWorkers = 8
 	pageKeys    = 200
-	// expiryTolerance is by how much a key and its copy may differ in their ends.
+	// expiryTolerance is by how much a key and its copy may differ in their ends, beside a hundredth of the TTL.
 	expiryTolerance = 3 * time.Second
 	// problemsMax and examplesMax bound Copied.Problems.
 	problemsMax, examplesMax = 20, 3
 
 	problemOtherValue = "the target has another value"
 	problemSurplus    = "only the target has them"
+	problemExpiry     = "the target has lost them, or has another expiry: stop the application, and check the target's maxmemory"
 	problemChanged    = "they changed in the source during the copy: stop the application first"
 )
 
@@ -81,9 +82,9 @@ type copier struct {
 	surplus [][]byte // the keys that only the target has
 }
 
-// CopyKeys copies the matching keys with their remaining TTLs. It succeeds only if all of them have arrived or expired, and
-// the source has not changed meanwhile. Each key is written atomically, so a copy that was interrupted can be repeated.
-// It keeps the names of all keys in memory.
+// CopyKeys copies the matching keys with their remaining TTLs. It succeeds only if there are some, all have arrived or
+// expired, and the source has not changed meanwhile. Each key is written atomically, so a copy that was interrupted can be
+// repeated. It keeps the names of all keys in memory.
 func CopyKeys(ctx context.Context, cfg CopyConfig) (Copied, error) {
 	c := &copier{CopyConfig: cfg, seen: map[string]fingerprint{}}
 	err := c.run(ctx)
@@ -91,12 +92,6 @@ func CopyKeys(ctx context.Context, cfg CopyConfig) (Copied, error) {
 }
 
 func (c *copier) run(ctx context.Context) error {
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	_, before, err := c.dialBoth(ctx)
-	if err != nil {
-		return err
-	}
 	if c.OnConflict != KeepTarget {
 		if err := c.forEachPage(ctx, c.To, c.comparePage); err != nil {
 			return err
@@ -108,21 +103,17 @@ func (c *copier) run(ctx context.Context) error {
 	if err := c.forEachPage(ctx, c.From, c.copyPage); err != nil {
 		return err
 	}
-	if err := c.verifySource(ctx); err != nil {
+	if err := c.verify(ctx); err != nil {
 		return err
 	}
-	switch target, err := dialForCopy(ctx, c.To, c.Shard); {
-	case err != nil:
-		return err
+	mayBeEmpty := c.Shard && len(c.surplus) == 0
+	switch {
 	case len(c.result.Problems) > 0:
 		return ErrIncomplete
-	case target.info["evicted_keys"] != before.info["evicted_keys"]:
-		return fmt.Errorf("%w: %s has evicted keys meanwhile: raise its maxmemory", ErrIncomplete, c.To.Addr)
-	case c.OnConflict == ReplaceTarget && c.result.Copied == 0:
-		return errors.New("the source has no matching key, so nothing was replaced: check the pattern and the database")
-	default:
-		return c.deleteSurplus(target)
+	case len(c.seen) == 0 && !mayBeEmpty:
+		return fmt.Errorf("no key in database %d of %s matches %q: check the pattern and the database", c.From.DB, c.From.Addr, c.Match)
 	}
+	return c.deleteSurplus(ctx)
 }
 
 // dialBoth returns connections that close when ctx ends.
@@ -216,9 +207,12 @@ func (c *copier) copyPage(source, target *copyLink, keys [][]byte) error {
 	for _, e := range entries {
 		if e.problem != "" {
 			c.addProblem(e.problem, e.key)
-		} else {
-			c.result.Copied++
+			continue
 		}
+		f := c.seen[string(e.key)]
+		f.isWritten = true
+		c.seen[string(e.key)] = f
+		c.result.Copied++
 	}
 	if c.Progress != nil {
 		c.Progress(c.result.Copied)
@@ -248,8 +242,9 @@ func (c *copier) chooseWrites(entries []*entry, exists []reply) (chosen []*entry
 	return chosen
 }
 
-// verifySource reads the source again, and reports the keys that were added, changed or deleted since they were copied.
-func (c *copier) verifySource(ctx context.Context) error {
+// verify reads both servers again. It reports the keys that have changed in the source since they were copied, and those that
+// the target lacks, or has with another expiry.
+func (c *copier) verify(ctx context.Context) error {
 	if err := c.forEachPage(ctx, c.From, c.verifyPage); err != nil {
 		return err
 	}
@@ -261,22 +256,37 @@ func (c *copier) verifySource(ctx context.Context) error {
 	return nil
 }
 
-func (c *copier) verifyPage(source, _ *copyLink, keys [][]byte) error {
-	entries, err := source.readKeys(keys)
+func (c *copier) verifyPage(source, target *copyLink, keys [][]byte) error {
+	began := time.Now()
+	ttls, errTarget := target.exchange(commandForEach("PTTL", keys))
+	entries, errSource := source.readKeys(keys)
+	if err := errors.Join(errSource, errTarget); err != nil {
+		return err
+	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for _, e := range slices.DeleteFunc(entries, (*entry).isAbsent) {
+	for i, e := range entries {
 		f := c.seen[string(e.key)]
-		if !f.isVerified && f.hash != e.fingerprint().hash {
+		switch {
+		case e.isAbsent(), f.isVerified:
+			continue
+		case f.hash != e.fingerprint().hash:
 			c.addProblem(problemChanged, e.key)
+		case f.isWritten && !e.endsWith(ttls[i], began):
+			c.addProblem(problemExpiry, e.key)
 		}
 		f.isVerified = true
 		c.seen[string(e.key)] = f
 	}
-	return err
+	return nil
 }
 
-func (c *copier) deleteSurplus(target *copyLink) error {
+func (c *copier) deleteSurplus(ctx context.Context) error {
+	target, err := dialForCopy(ctx, c.To, c.Shard)
+	if err != nil {
+		return err
+	}
+	defer target.Close()
 	surplus := slices.DeleteFunc(c.surplus, func(key []byte) bool { return c.seen[string(key)].isVerified })
 	for keys := range slices.Chunk(surplus, pageKeys) {
 		replies, err := target.exchange(commandForEach("DEL", keys))

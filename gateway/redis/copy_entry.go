@@ -76,10 +76,21 @@ func (e *entry) writeCommands() [][][]byte {
 	return append(commands, [][]byte{[]byte("EXEC")})
 }
 
+// endsWith reports whether a copy of the key ends with it, given the reply to a PTTL that was sent after asked.
+func (e *entry) endsWith(pttl reply, asked time.Time) bool {
+	ttl, err := strconv.ParseInt(string(pttl.text), 10, 64)
+	if e.end.IsZero() || ttl == ttlOfPermanentKey {
+		return e.end.IsZero() && ttl == ttlOfPermanentKey
+	}
+	end := asked.Add(time.Duration(min(ttl, ttlMaxMS)) * time.Millisecond) // an absent key has just ended
+	return err == nil && end.Sub(e.end).Abs() <= expiryTolerance+time.Since(asked)+time.Until(e.end)/100
+}
+
 // fingerprint is what a copy remembers of an entry.
 type fingerprint struct {
 	hash       uint64 // of the type and the value
 	end        time.Time
+	isWritten  bool
 	isVerified bool // the source was read again
 }
 

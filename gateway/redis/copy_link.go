@@ -142,7 +142,8 @@ func (l *copyLink) readKeys(keys [][]byte) (entries []*entry, _ error) {
 }
 
 const (
-	ttlOfAbsentKey = -2
+	ttlOfPermanentKey = -1
+	ttlOfAbsentKey    = -2
 	// ttlMaxMS is about 250 years, which fit a time.Duration.
 	ttlMaxMS = 8e12
 )

@@ -76,6 +76,15 @@ func TestCopyFailsIfTheSourceChanges(t *testing.T) {
 	}
 }
 
+func TestCopyFailsIfAnExpiryDiffers(t *testing.T) {
+	for _, change := range []string{"DEL s:1", "EXPIRE s:1 500", "PERSIST s:1"} {
+		f := newCopyFixture(t, newMemory())
+		f.source.talk("SET s:1 a EX 1000 => +OK")
+		f.Progress = func(int) { f.target.talk(change + " => :1") }
+		f.want(FailOnConflict, "{1 0 0 [{"+problemExpiry+" 1 [s:1]}]}", ErrIncomplete)
+	}
+}
+
 func TestKeyThatExpiresDuringACopyIsNotMissing(t *testing.T) {
 	f, source := newCopyFixture(t, newMemory()), newMemory()
 	_, f.From.Addr = start(t, Config{Backend: source})

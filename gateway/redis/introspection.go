@@ -22,7 +22,7 @@ func handleConfig(c *conn, args [][]byte) (*task, error) {
 	}
 	if len(args) == 4 && bytes.EqualFold(args[1], []byte("set")) && bytes.EqualFold(args[2], []byte(settingEvents)) {
 		if len(bytes.Trim(args[3], keyEventFlags)) > 0 {
-			return nil, refusal("ERR the only events of keys are E, g and x: that a key has expired or was deleted")
+			return nil, unsupported{"command:config", "ERR the only events of keys are E, g and x: that a key has expired or was deleted"}
 		}
 		return okTask() // these events are always sent
 	}
@@ -117,6 +117,9 @@ func handleClient(c *conn, args [][]byte) (*task, error) {
 	case (sub == "no-evict" || sub == "no-touch") && len(rest) == 1: // no key is ever evicted
 	default: // replying OK would hide that the subcommand has no effect
 		err = refusef("ERR unknown subcommand '%s'. Try CLIENT HELP.", sanitizeLine(args[1]))
+		if slices.Contains([]string{"reply", "kill", "pause", "unpause", "unblock"}, sub) { // the others are probes
+			err = unsupported{"command:client", err.Error()}
+		}
 	}
 	if err != nil {
 		return nil, err

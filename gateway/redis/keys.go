@@ -245,7 +245,7 @@ func handleSet(_ *conn, a [][]byte) (*task, error) {
 		}
 		var ok bool
 		if life, ok = parseLifetime(a[i:], life); !ok {
-			return nil, errSyntax
+			return nil, unknownOptionError("set", a[i], "ifeq", "ifne", "ifdeq", "ifdne")
 		}
 		i++
 	}

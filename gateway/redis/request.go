@@ -57,6 +57,8 @@ func (u *user) runRequest(r request) ([]*wire.KeyReply, error) {
 			return nil, wire.Errorf(wire.Code_INTERNAL, "%d operations returned %d replies", len(r.ops), len(replies))
 		case len(replies) > 0 && replies[0].GetCode() == wire.Code_BUDGET_EXCEEDED:
 			return nil, errMemory
+		case len(replies) > 0 && replies[0].GetCode() == wire.Code_VALUE_TOO_LARGE:
+			return nil, errValueSize
 		case !keyspace.RefusedForCost(replies):
 			return replies, nil
 		case a.GetWork() > r.workMax || allowance == r.workMax:

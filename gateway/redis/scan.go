@@ -35,7 +35,7 @@ func parseScan(a [][]byte) (*wire.KeyOp, error) {
 	}
 	op := &wire.KeyOp{Kind: opScan, Number: int64(cursor), Flags: 10, Args: [][]byte{[]byte("*")}}
 	if len(a)%2 == 0 {
-		return nil, errSyntax
+		return nil, unknownOptionError("hscan", a[len(a)-1], "novalues")
 	}
 	for i := 1; i < len(a); i += 2 {
 		switch strings.ToLower(string(a[i])) {

@@ -59,6 +59,14 @@ var missingCommands = strings.Fields(`
 	zinterstore zlexcount zmpop zmscore zpopmax zpopmin zrandmember zrangebylex zrangestore zremrangebylex zrevrangebylex zunion
 	zunionstore`)
 
+// unknownOptionError returns the error of Redis 7.2 for an unknown option. newer lists those that Redis has added since.
+func unknownOptionError(command string, option []byte, newer ...string) error {
+	if slices.ContainsFunc(newer, func(name string) bool { return strings.EqualFold(name, string(option)) }) {
+		return unsupported{"command:" + command, string(errSyntax)}
+	}
+	return errSyntax
+}
+
 // refusalNames returns the sorted names that are reported. So no text of a client reaches a log or a metric.
 func refusalNames() []string {
 	names := append(lua.Reasons(),

@@ -28,6 +28,7 @@ var aborts = map[string]string{
 	"lua:undeclared-key": `redis.pcall('GET', 'other')`,
 	"lua:other":          `do return {map = {}} end`,
 	"command:xadd":       `redis.pcall('XADD', 'new', '*', 'a', 1)`,
+	"command:set":        `redis.pcall('SET', 'text', 'u', 'IFEQ', 't')`,
 	"command:keys":       `redis.call('KEYS', '*')`,
 	"limit:script-steps": `while true do end`,
 	"limit:reply-size":   `do local t = {} t[1] = t return t end`,
@@ -79,6 +80,13 @@ func TestOtherScriptsOfABatchDoNotSeeAnAbortedOne(t *testing.T) {
 		t.Errorf("got %q", got)
 	}
 	dial(t, addr).talk("HGET h f => 2")
+}
+
+func TestTransactionAtTheLimitOfAValueChangesNothing(t *testing.T) {
+	_, addr := start(t, Config{Backend: newMemory()})
+	c, half := dial(t, addr), strings.Repeat("x", wire.ValueBytesMax/2)
+	c.talk("SET k v => +OK\nMULTI => +OK\nDEL k => +QUEUED\nRPUSH k " + half + " " + half + " => +QUEUED")
+	c.talk("EXEC => -" + discardedBecause(errValueSize).Error() + "\nGET k => v")
 }
 
 func TestRefusalsHaveOnlyFixedNames(t *testing.T) {

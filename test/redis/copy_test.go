@@ -110,6 +110,8 @@ func TestCopySaysWhatIsMissing(t *testing.T) {
 	if got := ours.do("DBSIZE"); got != ":1" {
 		t.Errorf("%s keys have arrived", got)
 	}
+	c.copy("import redis://"+old+"?db=1", "options")
+	c.copy("import redis://"+old+"/1", "no key")
 	c.copy("import redis://"+c.nodes[0].redis, "the same server")
 	c.copy("import redis://"+startRedis(t, "--replicaof", "127.0.0.1", port(old)), "replica")
 	ours.exchange(loginWrites(5000))
