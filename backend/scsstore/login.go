@@ -13,6 +13,10 @@ import (
 )
 
 // The stores for express-session and Django follow the same rules as this file. test/logins checks all three.
+//
+//   - An id that a request gives up ends with that request at the latest, unless the cluster fails to store the new id.
+//   - A request that finds that its user's login has ended can never store a user.
+//   - A new id gets other requests' changes only if it keeps the user who is logged in.
 
 // errNoCookie means that a login has ended, but that its request has lost nothing.
 var errNoCookie = errors.New("scsstore: the login has ended during the request")
@@ -20,19 +24,26 @@ var errNoCookie = errors.New("scsstore: the login has ended during the request")
 // sealTime is how long a sealed session lasts if its renewal does not finish.
 const sealTime = time.Minute
 
+// longAgo is a deadline that ends a session at once. Unlike a deletion, such an update can have a condition.
+var longAgo = time.Unix(0, 0)
+
 // login is what one request knows of its login.
 type login struct {
 	client *backend.Client
 	id     string           // of the session that the request has loaded or stored, or empty
 	known  backend.Contents // as the request has loaded or stored it
+	// isOutlived is set if another request has ended the user's login, or has changed its user.
+	isOutlived bool
 }
 
 // save stores the request's changes under an id, which may be new. It fails with ErrEnded or errNoCookie if the login has ended.
 func (l *login) save(ctx context.Context, id string, next backend.Contents) (err error) {
-	switch l.id {
-	case "":
+	switch {
+	case l.isOutlived && next.User != "":
+		return ErrEnded
+	case l.id == "":
 		err = l.create(ctx, id, next)
-	case id:
+	case l.id == id:
 		err = l.change(ctx, next)
 	default:
 		err = l.renew(ctx, id, next)
@@ -89,7 +100,8 @@ func (l *login) change(ctx context.Context, next backend.Contents) (err error) {
 	}
 	switch {
 	case err != nil && l.isLogout(next):
-		return cmp.Or(l.endUnlessLoggedOut(ctx), errNoCookie)
+		l.isOutlived = true
+		return cmp.Or(l.endUnlessUserIs(ctx, ""), errNoCookie)
 	case !isOutdated(err):
 		return err
 	case hasChanges:
@@ -98,32 +110,40 @@ func (l *login) change(ctx context.Context, next backend.Contents) (err error) {
 	return errNoCookie
 }
 
-// endUnlessLoggedOut follows a logout that could not be stored: the user has changed, or the cluster is full.
-func (l *login) endUnlessLoggedOut(ctx context.Context) error {
+// endUnlessUserIs follows an update that has failed, because the user has changed or the cluster is full.
+func (l *login) endUnlessUserIs(ctx context.Context, user string) error {
 	current, err := l.client.Session(l.id).Peek(context.WithoutCancel(ctx))
-	if current.User == "" {
+	if err != nil || current.User == user {
 		return ignoreGone(err)
 	}
+	return l.end(ctx, l.id)
+}
+
+// logOut ends the login, and finds out whether another request has done so first.
+func (l *login) logOut(ctx context.Context) error {
+	if l.client.Session(l.id).Update(ctx, backend.Update{IfUser: &l.known.User, Deadline: &longAgo}) == nil {
+		return nil
+	}
+	l.isOutlived = true
 	return l.end(ctx, l.id)
 }
 
 // renew moves the login to a new id. It creates the new session before it ends the old one, so a list of the user's logins
 // always has one of them. Nobody learns the new id unless this request is the one that ends the old session.
 func (l *login) renew(ctx context.Context, id string, next backend.Contents) error {
+	ctx = context.WithoutCancel(ctx)
 	if l.isLogout(next) {
-		if err := l.end(ctx, l.id); err != nil {
+		if err := l.logOut(ctx); err != nil {
 			return err
 		}
 		return l.create(ctx, id, next)
 	}
-	ctx = context.WithoutCancel(ctx)
-	switch err := l.move(ctx, id, next); {
-	case err == nil:
-		return nil
-	case !isOutdated(err): // the application has given up the old id, whether or not the new one is stored
-		return errors.Join(err, l.end(ctx, l.id))
-	case l.known.User == "": // no login returns: the user may have sent her password twice
-		return nil
+	if err := l.move(ctx, id, next); !isOutdated(err) {
+		return err
+	}
+	// A sealed session is left to its renewal. A guest goes on, because she may have sent her password twice.
+	if err := l.endUnlessUserIs(ctx, l.id); err != nil || l.known.User == "" {
+		return err
 	}
 	return cmp.Or(l.end(ctx, id), ErrEnded)
 }
@@ -134,11 +154,11 @@ func (l *login) move(ctx context.Context, id string, next backend.Contents) erro
 	if err := l.create(ctx, id, next); err != nil {
 		return err
 	}
-	old, changes, past := l.client.Session(l.id), l.changesTo(next), new(time.Unix(0, 0))
-	if changes.Clear {
-		return old.Update(ctx, backend.Update{IfUser: &l.known.User, Deadline: past})
+	old, changes := l.client.Session(l.id), l.changesTo(next)
+	if changes.Clear || next.User == "" {
+		return old.Update(ctx, backend.Update{IfUser: &l.known.User, Deadline: &longAgo})
 	}
-	if err := old.Update(ctx, backend.Update{IfVersion: &l.known.Version, Deadline: past}); !isOutdated(err) {
+	if err := old.Update(ctx, backend.Update{IfVersion: &l.known.Version, Deadline: &longAgo}); !isOutdated(err) {
 		return err
 	}
 	if err := old.Update(ctx, backend.Update{IfUser: &l.known.User, User: &l.id, TTL: sealTime}); err != nil {
@@ -152,7 +172,7 @@ func (l *login) move(ctx context.Context, id string, next backend.Contents) erro
 	if err := l.client.Session(id).Update(ctx, merged); err != nil {
 		return err
 	}
-	return old.Update(ctx, backend.Update{Deadline: past})
+	return old.Update(ctx, backend.Update{Deadline: &longAgo})
 }
 
 func applyChanges(keys map[string][]byte, u backend.Update) map[string][]byte {

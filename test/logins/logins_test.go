@@ -39,6 +39,7 @@ var table = map[string]func(fixture, *testing.T){
 	"a new id":                   fixture.testNewID,
 	"a new id beside writers":    fixture.testNewIDBesideWriters,
 	"a logout beside a new user": fixture.testLogoutBesideNewUser,
+	"an id that was given up":    fixture.testGivenUpID,
 	"lists":                      fixture.testLists,
 	"access":                     fixture.testAccess,
 	"remember me":                fixture.testRememberMe,
@@ -81,11 +82,6 @@ func TestStores(t *testing.T) {
 			}
 		}
 	})
-	if f, ok := fixtures["express"]; ok { // as on a WebSocket, no save follows
-		b := f.logIn(t, "late", "put device phone")
-		_ = b.fetch("respond", "renew")
-		f.awaitEnd(t, "late")
-	}
 	t.Run("kills", func(t *testing.T) { testKills(t, c, fixtures) })
 	t.Run("outage", func(t *testing.T) { testOutage(t, c, fixtures) })
 }
@@ -96,6 +92,9 @@ func (f fixture) with(t *testing.T, edit func(*settings)) *site {
 	edit(&cfg)
 	return startSite(t, f.start, cfg)
 }
+
+// renewsEmpty reports whether the library's new id has no fields, so that the site itself copies those that it has loaded.
+func (f fixture) renewsEmpty() bool { return f.Prefix == "login:express:" }
 
 func (f fixture) idsOf(t *testing.T, user string) (ids []string) {
 	p, err := f.client.ListByIdentity(rig.Context(t), user, backend.ListOptions{Prefix: f.Prefix})
@@ -148,8 +147,9 @@ func (f fixture) testUsersNeverMix(t *testing.T) {
 	b.do("put role admin")
 	b.accept(switcher())
 	b.wantNoCookie(writer(), true)
-	b.wantNoCookie(renewer(), true)
 	b.want("user:bob")
+	b.wantNoCookie(renewer(), true)
+	b.want("") // the renewer has given up the id
 }
 
 func (f fixture) testLogoutIsFinal(t *testing.T) {
@@ -159,6 +159,8 @@ func (f fixture) testLogoutIsFinal(t *testing.T) {
 		writers := []func() response{
 			b.begin("wait", "put a 2"), b.begin("wait", "put a 2", "stream"), b.begin("wait", "put a 2", "save"),
 			b.begin("wait", "renew"), b.begin("renew", "wait"), b.begin("wait", "renew", "put user other"),
+			b.begin("wait", "delete user", "renew", "save", "put user leaver"),
+			b.begin("wait", "delete user", "save", "renew", "put user leaver"),
 		}
 		rig.Must(t, b.fetch(logout...).err)
 		for _, finish := range readers {
@@ -192,11 +194,18 @@ func (f fixture) testNewID(t *testing.T) {
 	b.do("put a 2", "delete b")
 	b.accept(renewer())
 	b.wantNoCookie(reader(), false)
-	b.want("a:2 c:3 user:ada")
+	if f.renewsEmpty() {
+		b.want("a:1 b:1 c:3 user:ada")
+	} else {
+		b.want("a:2 c:3 user:ada")
+	}
 	former.want("")
 
 	guest := &browser{t: t, site: f.site}
 	guest.do("put cart tea")
+	reset := guest.begin("wait", "renew")
+	guest.do("put code valid")
+	guest.accept(reset())
 	second := guest.begin("wait", "renew", "put user ada")
 	guest.do("renew", "put user ada")
 	guest.accept(second())
@@ -220,8 +229,22 @@ func (f fixture) testNewIDBesideWriters(t *testing.T) {
 	renewed := renewer()
 	writers.Wait()
 	b.accept(renewed)
-	b.want(fmt.Sprintf("0:%d 1:%d 2:%d 3:%d user:ada", written[0], written[1], written[2], written[3]))
+	if !f.renewsEmpty() {
+		b.want(fmt.Sprintf("0:%d 1:%d 2:%d 3:%d user:ada", written[0], written[1], written[2], written[3]))
+	}
 	former.want("")
+}
+
+// No save follows these renewals. Only the site for Express has the step "respond".
+func (f fixture) testGivenUpID(t *testing.T) {
+	requests := [][]string{{"renew", "crash"}}
+	if f.renewsEmpty() {
+		requests = append(requests, []string{"respond", "renew"})
+	}
+	for _, steps := range requests {
+		_ = f.logIn(t, "quitter", "put device phone").fetch(steps...)
+		f.awaitEnd(t, "quitter")
+	}
 }
 
 func (f fixture) testLogoutBesideNewUser(t *testing.T) {

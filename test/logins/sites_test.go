@@ -138,6 +138,8 @@ func (s *scsSite) run(ctx context.Context, w http.ResponseWriter, p *page, step 
 		return s.RenewToken(ctx)
 	case "logout":
 		return s.Destroy(ctx)
+	case "crash":
+		panic(http.ErrAbortHandler)
 	case "save":
 		_, _, err = s.Commit(ctx)
 	case "remember":

@@ -51,6 +51,8 @@ def serve(request):
                     session.set_expiry(timedelta(seconds=site["Lifetime"]))
             case ["logout"]:
                 session.flush()
+            case ["crash"]:
+                raise RuntimeError("crash")
             case ["save"]:
                 session.save()
             case ["remember"]:

@@ -49,7 +49,7 @@ export class LoginStore extends session.Store {
   readonly #prefix: string
   /** By request, and by each result of `get`. A session object keeps its own after a `reload`. */
   readonly #logins = new WeakMap<object, Login>()
-  /** The requests that are sure to be saved, because their responses have not begun. */
+  /** The requests whose responses have not begun. */
   readonly #awaitingResponse = new WeakSet<Request>()
 
   /** Throws a TypeError if an option is invalid. */
@@ -151,15 +151,20 @@ export class LoginStore extends session.Store {
    */
   override regenerate(req: Request, callback: Callback): void {
     callBack(callback, async () => {
-      if (!this.#awaitingResponse.has(req)) await this.#loginOf(req).giveUp()
       this.generate(req)
+      this.#loginOf(req).isGivenUp = true
+      if (!this.#awaitingResponse.has(req)) await this.#loginOf(req).endIfGivenUp()
     })
   }
 
   #saveBeforeResponse(req: Request, res: Response, options: SessionOptions, fail: Callback): void {
     const firstSID = req.sessionID
     const dropCookie = () => Object.assign(req, { sessionID: undefined }) // express-session then ignores the session
-    if (!Reflect.get(req, 'upgrade')) this.#awaitingResponse.add(req)
+    if (!Reflect.get(req, 'upgrade') && !res.closed) this.#awaitingResponse.add(req)
+    res.once('close', () => {
+      this.#awaitingResponse.delete(req)
+      this.#loginOf(req).endIfGivenUp().catch(console.error)
+    })
     const save = (): Promise<unknown> | undefined => {
       this.#awaitingResponse.delete(req)
       if (typeof req.sessionID !== 'string') return

@@ -38,6 +38,7 @@ const steps = {
   remember: req => (req.session.cookie.maxAge = 365 * 86_400_000),
   wait: (_, gate) => fetch(site.Gates + gate),
   respond: req => new Promise(sent => req.res.on('finish', sent).end()),
+  crash: req => new Promise(() => req.res.destroy()),
   stream: req => req.res.write(' '),
   list: async (req, user) =>
     (req.logins = (await store.list(user, req)).map(l => ({ ...l, device: l.session.device }))),

@@ -13,10 +13,15 @@ import (
 	"github.com/baton-cluster/baton/store/state"
 )
 
-func (o *Operator) listSessions(_ context.Context, f admin.SessionFilter) ([]admin.SessionInfo, error) {
+func (o *Operator) listSessions(ctx context.Context, f admin.SessionFilter) ([]admin.SessionInfo, error) {
 	page, err := parsePage(f)
 	if err != nil {
 		return nil, err
+	}
+	if f.Identity != "" { // such a list ends a user's logins, so it must have the newest
+		if err := o.cfg.CatchUp(ctx); err != nil {
+			return nil, err
+		}
 	}
 	id := ""
 	if f.Owner != "" {

@@ -1,11 +1,8 @@
-// The stores for scs and Django follow the same rules as this file. test/logins checks all three.
+// backend/scsstore/login.go lists the rules of the three stores, and test/logins checks them.
 import { type BackEnd, BatonError, type Contents, type Update } from '../backend.js'
 
 /** Begins the key of each field, so that a field may have a name that no key may have. */
 export const fieldPrefix = '.'
-
-/** How long a sealed session lasts if its renewal does not finish. */
-const sealSeconds = 60
 
 /**
  * The error of a request whose changes were not stored, because its login has ended, or has got another id or another
@@ -20,11 +17,10 @@ export class LoginEndedError extends Error {
   }
 }
 
-/** Returns the contents of a session, or undefined if there is none. Only `peek` finds a sealed session. */
+/** Returns the contents of a session, or undefined if there is none. */
 export async function read(client: BackEnd, id: string, peek: boolean): Promise<Contents | undefined> {
   try {
     const contents = await client.session(id).getAll({ peek })
-    if (contents.user === id && !peek) return undefined
     // Just after an outage, the cluster's clock is behind.
     return contents.deadline && contents.deadline <= new Date() ? undefined : contents
   } catch (error) {
@@ -46,6 +42,10 @@ export class Login {
   hasFailed = false
   /** Is set if the login has turned out to be over, although the request has lost nothing. */
   hasEnded = false
+  /** Is set from `regenerate` until the attempt to store the new id. */
+  isGivenUp = false
+  /** Is set if another request has ended the user's login, or has changed its user. */
+  #isOutlived = false
   #lastSave: Promise<unknown> = Promise.resolve()
 
   /** `id` and `known` describe the session as the request has loaded or stored it. `id` is '' if there is none. */
@@ -65,6 +65,8 @@ export class Login {
     const run = async () => {
       if (!this.differsFrom(id, next)) return
       this.hasFailed = true
+      if (this.#isOutlived && next.user) throw new LoginEndedError()
+      if (id !== this.id) this.isGivenUp = false
       if (!this.id) await this.#create(id, next)
       else if (id === this.id) await this.#change(next)
       else await this.#renew(id, next)
@@ -81,12 +83,21 @@ export class Login {
     this.hasEnded = true
   }
 
-  /** Ends the login after its pending saves. If another request has done so first, this one cannot store a user afterwards. */
-  giveUp(): Promise<void> {
+  /** Ends a login that was given up, unless a pending save moves it to a new id. */
+  endIfGivenUp(): Promise<void> {
     const run = async () => {
-      if (this.id && (await this.client.session(this.id).destroy())) this.id = ''
+      if (!this.isGivenUp || !this.id) return
+      await this.#retire()
+      this.id = ''
     }
     return (this.#lastSave = this.#lastSave.then(run, run))
+  }
+
+  /** Ends the session, and finds out whether another request has done so first. */
+  async #retire(): Promise<void> {
+    if (await this.#tryUpdate({ ifUser: this.known.user, deadline: new Date(0) })) return
+    this.#isOutlived ||= this.known.user !== '' // a guest goes on, because she may have sent her password twice
+    await this.client.session(this.id).destroy()
   }
 
   async #create(id: string, { keys, user, ttlSeconds, deadline }: Contents): Promise<void> {
@@ -127,6 +138,7 @@ export class Login {
       if (!(await updating)) throw new LoginEndedError()
     } else if (!(await updating.catch(() => false))) {
       // The user has changed, or the cluster is full.
+      this.#isOutlived = true
       if ((await read(this.client, this.id, true))?.user) await this.end()
       this.hasEnded = true
     }
@@ -138,37 +150,13 @@ export class Login {
    */
   async #renew(id: string, next: Contents): Promise<void> {
     if (this.#isLogout(next)) {
-      await this.end()
+      await this.#retire().catch(() => this.end()) // a full cluster still deletes
       return this.#create(id, next)
     }
-    try {
-      await this.#move(id, next)
-    } catch (error) {
-      if (!isOutdated(error)) {
-        await this.end() // the application has given up the old id, whether or not the new one is stored
-        throw error
-      }
-      if (this.known.user === '') return // no login returns: the user may have sent her password twice
-      await this.client.session(id).destroy()
-      throw new LoginEndedError()
-    }
-  }
-
-  /**
-   * Creates the new session, and ends the old one. If other requests have changed the old session, it seals that
-   * session, and copies their changes. A sealed session has its own id for its user, so no request can load or change it.
-   */
-  async #move(id: string, next: Contents): Promise<unknown> {
-    const old = this.client.session(this.id)
-    const changes = this.#changesTo(next)
-    const deadline = new Date(0)
     await this.#create(id, next)
-    if (changes.clear) return old.update({ ifUser: this.known.user, deadline })
-    if (await this.#tryUpdate({ ifVersion: this.known.version, deadline })) return
-    await old.update({ ifUser: this.known.user, user: this.id, ttlSeconds: sealSeconds })
-    const { keys } = await old.getAll({ peek: true })
-    for (const key of changes.delete) delete keys[key]
-    await this.client.session(id).update({ clear: true, set: { ...keys, ...changes.set } })
-    return old.update({ deadline })
+    await this.#retire()
+    if (!this.#isOutlived || !next.user) return
+    await this.client.session(id).destroy()
+    throw new LoginEndedError()
   }
 }

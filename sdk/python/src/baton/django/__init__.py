@@ -9,13 +9,14 @@ that has loaded a login before a logout cannot bring that login back.
 """
 
 import math
+from asyncio import CancelledError
 from datetime import datetime, timezone
 from typing import Any, NamedTuple
 
 from asgiref.sync import sync_to_async
 from django.conf import settings  # type: ignore[import-untyped]
 from django.contrib.sessions import middleware  # type: ignore[import-untyped]
-from django.contrib.sessions.backends.base import VALID_KEY_CHARS, CreateError, SessionBase  # type: ignore[import-untyped]
+from django.contrib.sessions.backends.base import VALID_KEY_CHARS, CreateError, SessionBase, UpdateError  # type: ignore[import-untyped]
 from django.utils.crypto import get_random_string  # type: ignore[import-untyped]
 
 from baton import Contents
@@ -60,9 +61,8 @@ class SessionStore(SessionBase):  # type: ignore[misc]
         return read(self._options.client, id or self._options.id_of(session_key or ""), peek=True) is not None
 
     def create(self) -> None:
-        would_undo_logout = self._login.known.user and not self.exists(self.session_key)
-        if not would_undo_logout and not self._is_cycling():
-            self._login = Login(self._options.client)
+        if not self._login.is_given_up:
+            self._login.fork()
         self._choose_key()
         self._store(self._get_session(no_load=True))
 
@@ -74,7 +74,9 @@ class SessionStore(SessionBase):  # type: ignore[misc]
             if self.exists(self.session_key):
                 raise CreateError
         elif not self._knows_stored_login():
-            self._choose_key()  # after `clear`, so nothing of the ended login returns
+            if data:
+                raise UpdateError("the login has ended")
+            self._choose_key()  # a logout by `clear` can be repeated
         self._store(data)
 
     def delete(self, session_key: str | None = None) -> None:
@@ -88,9 +90,9 @@ class SessionStore(SessionBase):  # type: ignore[misc]
     def cycle_key(self) -> None:
         """In a request, the former session ends when the new one is saved, so that a logout in between still reaches it."""
         data = self._get_session()
-        can_wait = self._knows_stored_login() and self._is_handling
+        self._login.is_given_up = self._knows_stored_login()
         self._choose_key()
-        if not can_wait:
+        if not (self._login.is_given_up and self._is_handling):
             self._store(data)
 
     async def acycle_key(self) -> None:
@@ -99,9 +101,6 @@ class SessionStore(SessionBase):  # type: ignore[misc]
     @classmethod
     def clear_expired(cls) -> None:
         """Does nothing, because the cluster removes expired sessions."""
-
-    def _is_cycling(self) -> bool:
-        return self._login.id not in ("", self._options.id_of(self.session_key or ""))
 
     def _knows_stored_login(self) -> bool:
         if self.session_key and not self._login.id:  # `clear` skips the load
@@ -150,15 +149,28 @@ class SessionMiddleware(middleware.SessionMiddleware):  # type: ignore[misc]
         request.session._is_handling = True
 
     def process_response(self, request: Any, response: Any) -> Any:
-        request.session._is_handling = False
-        response = super().process_response(request, response)
-        if not isinstance(request.session, SessionStore):
-            return response
-        if request.session._is_cycling():  # Django saves nothing after an error
-            request.session._login.end()
-        if request.session._is_outdated:
+        try:
+            response = super().process_response(request, response)
+        finally:
+            _finish(request)
+        if getattr(request.session, "_is_outdated", False):
             response.cookies.pop(settings.SESSION_COOKIE_NAME, None)
         return response
+
+    async def __acall__(self, request: Any) -> Any:
+        try:
+            return await super().__acall__(request)
+        except CancelledError:  # the client has disconnected
+            await sync_to_async(_finish)(request)
+            raise
+
+
+def _finish(request: Any) -> None:
+    """Ends the key that `cycle_key` has given up, if no save has followed."""
+    if isinstance(session := getattr(request, "session", None), SessionStore):
+        session._is_handling = False
+        if session._login.is_given_up:
+            session._login.end()
 
 
 class ListedLogin(NamedTuple):

@@ -1,4 +1,4 @@
-"""The stores for scs and express-session follow the same rules as this file. test/logins checks all three."""
+"""backend/scsstore/login.go lists the rules of the three stores, and test/logins checks them."""
 
 import time
 from contextlib import suppress
@@ -37,12 +37,19 @@ class Login:
         #: The session as the request has loaded or stored it. The id is empty if there is none.
         self.id = id
         self.known = known
+        #: Set from `cycle_key` until the attempt to store the new id.
+        self.is_given_up = False
+        #: Another request has ended the user's login, or has changed its user.
+        self._is_outlived = False
 
     def save(self, id: str, next: Contents, *, has_chosen_expiry: bool) -> bool:
         """Stores the request's changes under an id, which may be new.
 
         If the login has ended, it raises UpdateError, or returns False if the request has lost nothing.
         """
+        if self._is_outlived and next.user:
+            raise UpdateError(_ENDED)
+        self.is_given_up = False
         if not self.id:
             self._create(id, next)
         elif id != self.id:
@@ -54,8 +61,19 @@ class Login:
 
     def end(self) -> None:
         """Ends the login. If another request has done so first, this one cannot store a user afterwards."""
-        if self._client.session(self.id).destroy():
-            self.id, self.known = "", _NOTHING
+        try:
+            self._client.session(self.id).update(if_user=self.known.user, deadline=_LONG_AGO)
+        except BatonError:  # a full cluster still deletes
+            self._is_outlived |= self.known.user != ""
+            self._client.session(self.id).destroy()
+        self.id, self.known, self.is_given_up = "", _NOTHING, False
+
+    def fork(self) -> None:
+        """Leaves the stored login as it is, so that the next save makes a copy."""
+        if self.known.user:
+            current = read(self._client, self.id, peek=True)
+            self._is_outlived |= current is None or current.user != self.known.user
+        self.id, self.known = "", _NOTHING
 
     def _create(self, id: str, c: Contents) -> None:
         self._client.session(id).update(c.keys, clear=True, user=c.user, ttl=c.ttl, deadline=c.deadline, open=True)
@@ -96,11 +114,15 @@ class Login:
         with suppress(BatonError):
             if self._try_update(**changes):
                 return True
-        # The user has changed, or the cluster is full.
-        current = read(self._client, self.id, peek=True)
-        if current and current.user:
-            self._client.session(self.id).destroy()
+        self._is_outlived = True
+        self._end_unless_user_is("")
         return False
+
+    def _end_unless_user_is(self, user: str) -> None:
+        """Follows an update that has failed, because the user has changed or the cluster is full."""
+        current = read(self._client, self.id, peek=True)
+        if current and current.user != user:
+            self._client.session(self.id).destroy()
 
     def _try_prolong(self, update: dict[str, Any]) -> bool:
         """Each save moves the deadline, unless another request has chosen an expiry meanwhile."""
@@ -123,13 +145,11 @@ class Login:
         try:
             self._move(id, next)
         except (ConditionFailedError, UnknownSessionError):
-            if self.known.user == "":  # no login returns: the user may have sent her password twice
+            self._end_unless_user_is(self.id)  # a sealed session is left to its renewal
+            if self.known.user == "":  # a guest goes on, because she may have sent her password twice
                 return
             self._client.session(id).destroy()
             raise UpdateError(_ENDED) from None
-        except BatonError:  # the application has given up the old id, whether or not the new one is stored
-            self.end()
-            raise
 
     def _move(self, id: str, next: Contents) -> None:
         """Creates the new session, and ends the old one.
@@ -139,7 +159,7 @@ class Login:
         """
         old, changes = self._client.session(self.id), self._changes_to(next)
         self._create(id, next)
-        if "clear" in changes:
+        if "clear" in changes or not next.user:
             old.update(if_user=self.known.user, deadline=_LONG_AGO)
         elif not self._try_update(if_version=self.known.version, deadline=_LONG_AGO):
             old.update(if_user=self.known.user, user=self.id, ttl=_SEAL_SECONDS)
