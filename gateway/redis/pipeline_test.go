@@ -110,7 +110,7 @@ func TestTheWorkOfATransactionIsBounded(t *testing.T) {
 			}
 		}
 	}
-	if n := s.Refusals(time.Time{})[limitWork]; n != 1 {
+	if n := s.Refusals(time.Time{})[limitWork]; n != 1 && n != 2 { // the agent reports its own within a second
 		t.Errorf("%d commands count as refused", n)
 	}
 }
