@@ -43,7 +43,10 @@ func (w *Worker) admitUnowned(req *wire.UnownedReq) *wire.Error {
 }
 
 // MayNeedNoOwner reports whether a request is worth sending to ServeUnowned, as far as this node knows.
-func (b Backend) MayNeedNoOwner(req *wire.UnownedReq) bool {
+func (b Backend) MayNeedNoOwner(req *wire.UnownedReq, isKnownGone bool) bool {
+	if isKnownGone {
+		return b.w.unowned.Accepts(req)
+	}
 	sum := b.w.readSummary(req.GetSession())
 	isAwake := sum.ID != "" && !sum.Asleep && !b.w.hasPassed(sum.DeadlineUS)
 	return !isAwake && !b.w.router.HasCachedOwner(req.GetSession()) && b.w.unowned.Accepts(req)

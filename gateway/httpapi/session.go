@@ -171,15 +171,22 @@ func (x *exchange) withSession(use func() error) error {
 	if !isGone(err) || !x.mayOpen() {
 		return err
 	}
+	if err := x.openIfMissing(); err != nil {
+		return err
+	}
+	return use()
+}
+
+func (x *exchange) openIfMissing() error {
 	opener := &ingress.Admission{Token: x.who.token}
 	if x.key != "" {
 		opener.Keys = &wire.OpenKeys{Call: x.keyOfCall(x.who.external(), "", nil)}
 	}
-	_, _, err = x.api.cfg.Sessions.OpenSessionFor(x.ctx, backend.SessionOptions{ID: x.session}, opener, nil)
-	if err != nil && wire.CodeOf(err) != wire.Code_SESSION_EXISTS {
-		return err
+	_, _, err := x.api.cfg.Sessions.OpenSessionFor(x.ctx, backend.SessionOptions{ID: x.session}, opener, nil)
+	if wire.CodeOf(err) == wire.Code_SESSION_EXISTS {
+		return nil
 	}
-	return use()
+	return err
 }
 
 func (x *exchange) serveCall() error {
@@ -227,25 +234,40 @@ func (x *exchange) call(method string, payload []byte) ([]byte, error) {
 
 // sendCall has the leader run a call if the session needs no owner for it, and otherwise the owner.
 func (x *exchange) sendCall(req backend.Request) (backend.Response, error) {
-	if kv.IsWrite(req.Method) {
-		resp, done, err := x.api.cfg.Sessions.TryUnowned(x.ctx, &req)
-		x.key = req.Key
-		if done {
-			return resp, err
-		}
+	if resp, done, err := x.tryUnownedCall(&req); done {
+		return resp, err
 	}
-	var resp backend.Response
-	err := x.withSession(func() (err error) {
-		resp, err = x.api.cfg.Sessions.CallAs(x.ctx, req)
-		req.WillOpen = false
-		if x.open && resp.MayHaveRun && isGone(err) {
-			return wire.Errorf(
-				wire.Code_CLIENT_GONE,
-				"the session has ended, and it is not known whether the call took effect before that: send calls with an Idempotency-Key",
-			)
-		}
-		return err
-	})
+	if resp, err := x.callOwner(req); !isGone(err) || !req.WillOpen {
+		return resp, err
+	}
+	// The session seemed to have an owner, but has ended. Only the leader can open it and write in one step.
+	req.IsKnownGone = true
+	if resp, done, err := x.tryUnownedCall(&req); done {
+		return resp, err
+	}
+	if err := x.openIfMissing(); err != nil {
+		return backend.Response{}, err
+	}
+	req.WillOpen = false
+	return x.callOwner(req)
+}
+
+func (x *exchange) tryUnownedCall(req *backend.Request) (resp backend.Response, done bool, err error) {
+	if kv.IsWrite(req.Method) {
+		resp, done, err = x.api.cfg.Sessions.TryUnowned(x.ctx, req)
+		x.key = req.Key
+	}
+	return resp, done, err
+}
+
+func (x *exchange) callOwner(req backend.Request) (backend.Response, error) {
+	resp, err := x.api.cfg.Sessions.CallAs(x.ctx, req)
+	if x.open && resp.MayHaveRun && isGone(err) {
+		err = wire.Errorf(
+			wire.Code_CLIENT_GONE,
+			"the session has ended, and it is not known whether the call took effect before that: send calls with an Idempotency-Key",
+		)
+	}
 	return resp, err
 }
 

@@ -120,6 +120,20 @@ func TestLeaderReadsNoAwakeSession(t *testing.T) {
 	})
 }
 
+// A write that opens its session is one step, also at a node that still knows an owner of the former session.
+func TestOpeningWriteAtAStaleNode(t *testing.T) {
+	sceneOf(t, lightLAN, func(s *stage) {
+		b, leader, stale := s.newBackEnd(s.admin), s.leader(), s.followers()[0]
+		s.openAt("s", leader, time.Hour)
+		time.Sleep(time.Second)
+		s.net.shape(leader.ip, stale.ip, func(l *link) { l.delay = 100 * time.Millisecond })
+		b.expect(204, leader, "DELETE s")
+		if !b.expect(200, stale, "PUT s/keys/k?open 1").IsAsleep {
+			s.violation("the session was opened empty, and written afterwards")
+		}
+	})
+}
+
 // TestCommandsOfLogins counts what each request for a sleeping session costs the log, at each node.
 func TestCommandsOfLogins(t *testing.T) {
 	commands := commandCounter{byKind: map[string]int{}}

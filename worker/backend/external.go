@@ -24,6 +24,8 @@ type Request struct {
 	// WillOpen lets a call fail with UNKNOWN_SESSION as soon as the local replica lacks the session, without a question
 	// to the leader. Set it only if that error is followed by an Open, which finds out whether the session exists.
 	WillOpen bool
+	// IsKnownGone makes TryUnowned ignore an owner that this node remembers, because the session has ended since.
+	IsKnownGone bool
 }
 
 // Response is the outcome of a Request.

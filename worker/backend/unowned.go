@@ -12,7 +12,7 @@ import (
 // Leaders reaches the leaders of all cells, which serve the keys of sleeping sessions.
 type Leaders interface {
 	// MayNeedNoOwner is that of worker.Backend.
-	MayNeedNoOwner(*wire.UnownedReq) bool
+	MayNeedNoOwner(_ *wire.UnownedReq, isKnownGone bool) bool
 	// SendToLeader passes a request to worker.Backend.ServeUnowned at the leader of its session's cell.
 	SendToLeader(context.Context, *wire.UnownedReq) (*wire.UnownedResp, error)
 }
@@ -30,7 +30,7 @@ func (c *Caller) TryUnowned(ctx context.Context, req *Request) (_ Response, done
 	}
 	call := &wire.NodeCall{Method: req.Method, Payload: req.Payload, Caller: req.Caller, Key: req.Key}
 	out := &wire.UnownedReq{Session: req.Session, Call: call, Open: req.WillOpen, Close: req.Method == ""}
-	if !c.cfg.Leaders.MayNeedNoOwner(out) {
+	if !c.cfg.Leaders.MayNeedNoOwner(out, req.IsKnownGone) {
 		return Response{}, false, nil
 	}
 	call.Traceparent = tracing.FromContext(ctx)
