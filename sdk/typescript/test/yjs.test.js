@@ -808,6 +808,23 @@ for (const [name, end] of Object.entries({
   })
 }
 
+for (const [last, want] of [
+  ['unavailable', 'typed'],
+  ['logged_out', ''],
+]) {
+  test(`a destroyed provider goes on saving through an outage that ends with ${last}`, async t => {
+    const pages = new Pages(t, defineYDoc())
+    const ada = await pages.open('ada')
+    const warn = t.mock.method(console, 'warn', () => {})
+    const codes = ['unavailable', 'deadline_exceeded', last]
+    pages.beforeRequest = () => codes.length > 0 && Promise.reject(Object.assign(new Error(), { code: codes.shift() }))
+    append(ada, 'typed')
+    ada.destroy()
+    await until(() => ada.saved || warn.mock.callCount() > 0)
+    assert.equal((await pages.open('bob')).doc.getText().toString(), want)
+  })
+}
+
 function copyOf(doc) {
   const copy = new Y.Doc()
   Y.applyUpdate(copy, Y.encodeStateAsUpdate(doc))

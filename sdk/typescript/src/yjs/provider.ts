@@ -51,6 +51,7 @@ export interface ProviderOptions {
 /** Matches the error codes that mean that the session, or the page's access to it, has ended. */
 const finalCodes =
   /^(unknown_session|session_(closed|expired)|bad_(secret|session_id)|revoked|logged_out|permission_denied|not_authorised|application_error|wrong_cluster|token_.*)$/
+const isFinal = (error: unknown) => finalCodes.test(codeOf(error)) && !(error as BatonError).retryable
 
 /**
  * If the client's WebSocket cannot carry another document, the provider polls over HTTP instead, every `pollMs`
@@ -285,13 +286,14 @@ export class BatonProvider<T extends AnyType = AnyType> {
   }
 
   /**
-   * Shuts the provider down permanently. It tries once more to send unsaved changes. To be sure that they are saved,
-   * await `whenSaved` first.
+   * Shuts the provider down permanently. Unless it is disconnected, it goes on sending unsaved changes while the page is
+   * open and its user is logged in.
    */
   readonly destroy = (): void => {
     if (this.#isDestroyed) return
     this.#isDestroyed = true
-    if (this.#connection && this.#position && !this.readOnly && !this.#outbox.isEmpty) void this.#sendLast()
+    const hasEdits = !this.#outbox.isEmpty && (this.#position !== undefined || this.#hasUntriedEdit)
+    if (this.#connection && hasEdits && !this.readOnly) void this.#sendLast()
     this.disconnect()
     this.#subdocs.destroy()
     this.#outbox.failWaiters((this.#end = new Error('the provider was destroyed before the changes were saved')))
@@ -311,15 +313,23 @@ export class BatonProvider<T extends AnyType = AnyType> {
   }
 
   /**
-   * Makes a last attempt to send the unsaved changes when the provider is destroyed. It uses HTTP, because the provider
-   * is giving up its use of the WebSocket. If the attempt fails, `saved` stays false.
+   * Sends the unsaved changes of a destroyed provider until they are saved or refused. It uses HTTP, because the provider
+   * is giving up its use of the WebSocket. The session's handle belongs to one login, and ends with it.
    */
   async #sendLast(): Promise<void> {
     const { update, number } = this.#outbox.peek()
     const transfer = new Transfer(this.#session, this.#schemaVersion, this.#places)
-    const isSaved = await transfer.send(update, new AbortController().signal).catch(() => false)
-    if (isSaved) this.#outbox.confirm(number)
-    this.#report()
+    const send = () =>
+      transfer
+        .send(update, new AbortController().signal)
+        .catch(error => (isFinal(error) ? Promise.reject(error) : false))
+    try {
+      for (let failures = 0; !(await send()); failures++) await pause(backoffMs(failures))
+      this.#outbox.confirm(number)
+      this.#report()
+    } catch (error) {
+      console.warn('the last edits of a destroyed BatonProvider were not saved:', error)
+    }
   }
 
   async #stayConnected(connection: AbortSignal): Promise<void> {
@@ -331,7 +341,7 @@ export class BatonProvider<T extends AnyType = AnyType> {
         if (signal.aborted) continue
         failures = this.#isSynced ? 0 : failures + 1
         this.#isSynced = false
-        if (finalCodes.test(codeOf(error)) && !(error as BatonError).retryable) this.#endWith(error)
+        if (isFinal(error)) this.#endWith(error)
         else this.#emit('error', error)
         this.#report()
         await pause(backoffMs(failures), connection)
