@@ -17,7 +17,7 @@ const tools = {
     description: 'Returns the last lines of the log of the web server',
     inputSchema: z.object({ lines: z.number().int().min(1).max(5000) }),
     execute({ lines }, options) {
-      console.log(`readLog runs for ${idempotencyKeyOf(options)}`)
+      console.log(`readLog runs for ${idempotencyKeyOf(options, 'read', lines)}`)
       return Array.from(
         { length: lines },
         () => `GET /orders/${crypto.randomUUID()}/items/${crypto.randomUUID()} 503 3ms`,
@@ -29,7 +29,7 @@ const tools = {
     inputSchema: z.object({}),
     async execute(_, options) {
       // A tool that a crash interrupts runs again with the same key. Give that key to the other system.
-      console.log(`restart runs for ${idempotencyKeyOf(options)}`)
+      console.log(`restart runs for ${idempotencyKeyOf(options, 'restart')}`)
       await new Promise(resolve => setTimeout(resolve, 2000))
       return 'restarted'
     },

@@ -39,23 +39,22 @@ async function compare(sdk, actions, baton) {
   await checkRemoval(baton)
 }
 
-function checkEffects({ effects, failed, actions }, plainEffects) {
+function checkEffects({ effects, actions }, plainEffects) {
   assert.deepEqual([...effects.keys()].sort(), [...plainEffects.keys()].sort())
   assert.deepEqual(
     [...effects].filter(([, keys]) => keys.size !== 1),
     [],
     'an effect has happened under several keys',
   )
-  // A key passes to a later call only if the tool has thrown, or its result was taken back.
+  // A key passes to a later call only within its turn.
   const holders = new Map()
   for (const [name, [key]] of effects) {
     const former = holders.get(key)
     holders.set(key, name)
     if (!former) continue
-    const [[from, formerItem], [to, item]] = [former, name].map(effect => effect.split('/').map(Number))
-    const types = actions.slice(from + 1, to + 1).map(action => action.type)
-    const isPending = (failed.has(former) || types.includes('regenerate')) && !types.includes('clear')
-    assert.ok(item === formerItem && isPending, `the effects ${former} and ${name} have one key`)
+    const [[, formerItem], [to, item]] = [former, name].map(effect => effect.split('/').map(Number))
+    const isSameTurn = ['regenerate', 'continue'].includes(actions[to].type)
+    assert.ok(item === formerItem && isSameTurn, `the effects ${former} and ${name} have one key`)
   }
 }
 

@@ -1,4 +1,5 @@
 import assert from 'node:assert/strict'
+import { readFileSync } from 'node:fs'
 import { EventEmitter, on } from 'node:events'
 import { test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -212,7 +213,7 @@ function startChatWithSchema(at, hangs) {
   const c = Object.assign(startChat(), { inputs: [], stops: Array.from({ length: hangs }, barrier) })
   function execute(input, options) {
     c.inputs.push(input.at)
-    return c.stops[c.keys.push(idempotencyKeyOf(options)) - 1]?.() ?? 'done'
+    return c.stops[c.keys.push(idempotencyKeyOf(options, 'look')) - 1]?.() ?? 'done'
   }
   const look = tool({ inputSchema: z.object({ at }), execute })
   c.respond = options => streamText({ ...options, tools: { look, pay: look } })
@@ -275,21 +276,51 @@ test('the model is not asked while an interrupted tool cannot run again', async 
   )
 })
 
-test("the model's repetition of a stopped call has its key, and no other call has", async () => {
-  const c = startChatWithSchema(z.string(), 1)
-  const large = 'n'.repeat(1_100_000) // is stored as a file
-  const [same, other] = [large, 'other'].map(at => ({ tool: 'look', input: { at } }))
-  await c.send('q', [[same], [other], [same], [same], ['a'], [same], ['b']])
+test('an effect that was stopped has its key until the next message', async () => {
+  const c = startChatWithSchema(z.string(), 2)
+  const order = { tool: 'look', input: { at: 'tea' } }
+  await c.send('q', [[order], [order]])
   await c.stops[0].reached
   await c.session.call('stop')
-  await continueAnswer(c)
-  await continueAnswer(c)
-  const firstUses = c.keys.map(key => c.keys.indexOf(key))
-  assert.deepEqual(firstUses, [0, 1, 0, 3, 4])
+  void continueAnswer(c)
+  await c.stops[1].reached
+  await c.session.call('stop')
+  await c.turn('one more', [[order], ['a']])
+  assert.deepEqual(
+    c.keys.map(key => c.keys.indexOf(key)),
+    [0, 0, 2],
+  )
+  assert.throws(() => idempotencyKeyOf({ messages: [] }), /name the effect/)
 })
 
-test('equal calls have one key until the chat has a result for it', async t => {
-  const order = { tool: 'look', input: { a: 1, b: 2 } }
+test("the guide's payment outlasts a lost reply, and takes a new card", async () => {
+  const guide = readFileSync(new URL('../../../docs/guides/ai-sdk.md', import.meta.url), 'utf8')
+  const outcomes = new Map()
+  let declines = 0
+  let day
+  const orders = { countDeclines: () => declines, raiseDeclines: (_, count) => (declines = Math.max(declines, count)) }
+  const payments = {
+    charge(_, { idempotencyKey }) {
+      if (!outcomes.has(idempotencyKey)) outcomes.set(idempotencyKey, day === 'bad card' ? 'declined' : 'paid')
+      if (day === 'lost reply') throw new Error('timed out')
+      return outcomes.get(idempotencyKey)
+    },
+  }
+  const look = new Function('tool', 'z', 'orders', 'payments', `${/const pay = .*?\n}\)/s.exec(guide)}; return pay`)(
+    tool,
+    z,
+    orders,
+    payments,
+  )
+  const c = startChat()
+  c.respond = options => streamText({ ...options, tools: { look } })
+  for (day of ['bad card', 'lost reply', 'try again'])
+    await c.turn(day, [[{ tool: 'look', input: { order: '7' } }], ['a']])
+  assert.deepEqual([[...outcomes.values()], (await c.lines()).at(-1)], [['declined', 'paid'], '|<look paid>|a'])
+})
+
+test('an effect has one key in each turn', async t => {
+  const order = { tool: 'look', input: { effect: 'tea' } }
   const lastId = async c => (await c.messages()).at(-1).id
   const regenerate = async (c, steps) => {
     c.steps.push(...steps)
@@ -297,21 +328,19 @@ test('equal calls have one key until the chat has a result for it', async t => {
     await c.session.runTasks()
   }
   const again = (c, fields) => c.turn('again', [[order], ['b']], fields)
-  // Each route has the first use of each run's key: if the first run has returned, and if it has thrown.
+  // Each route has the first use of each run's key, whether the first run has returned or has thrown.
   const routes = {
-    'a new message': [again, '01', '00'],
-    'another order of fields': [c => c.turn('r', [[{ ...order, input: { b: 2, a: 1 } }], ['b']]), '01', '00'],
-    'another input': [c => c.turn('r', [[{ ...order, input: { a: 2 } }], ['b']]), '01', '01'],
-    'two in a step, and a third': [c => c.turn('r', [[order, order], [order], ['b']]), '0123', '0023'],
-    regenerate: [c => regenerate(c, [[order], [order], ['b']]), '002', '002'],
-    'regenerate, and a new message': [c => regenerate(c, [['b']]).then(() => again(c)), '00', '00'],
-    edit: [c => again(c, { replaces: 'q', last: 2 }), '01', '00'],
-    remove: [async c => c.session.call('remove', { ids: [await lastId(c)] }).then(() => again(c)), '01', '00'],
-    clear: [c => c.session.call('clear').then(() => again(c)), '01', '01'],
+    'a new message': [again, '01'],
+    'another effect': [c => regenerate(c, [[{ ...order, input: { effect: 'milk' } }], ['b']]), '01'],
+    'two in a step, and a third': [c => c.turn('r', [[order, order], [order], ['b']]), '0111'],
+    'regenerate twice': [c => regenerate(c, [['b']]).then(() => regenerate(c, [[order], ['b']])), '00'],
+    'regenerate, and a new message': [c => regenerate(c, [['b']]).then(() => again(c)), '01'],
+    edit: [c => again(c, { replaces: 'q', last: 2 }), '01'],
+    clear: [c => c.session.call('clear').then(() => again(c)), '01'],
   }
-  for (const [name, [route, ...expected]] of Object.entries(routes)) {
+  for (const [name, [route, firstUses]] of Object.entries(routes)) {
     await t.test(name, async () => {
-      for (const [failures, firstUses] of expected.entries()) {
+      for (const failures of [0, 1]) {
         const c = startChat({ history: 1 })
         c.execute = () => (c.runs.length > failures ? 'done' : Promise.reject(new Error('timed out')))
         await c.turn('q', [[order], ['a']])
@@ -320,12 +349,6 @@ test('equal calls have one key until the chat has a result for it', async t => {
       }
     })
   }
-  await t.test('the next step', async () => {
-    const c = startChat()
-    c.execute = () => (c.runs.length > 1 ? 'done' : Promise.reject(new Error('timed out')))
-    await c.turn('q', [[order], [order], [order], ['a']])
-    assert.deepEqual([c.keys[1], new Set(c.keys).size, c.session.state.pendingKeys], [c.keys[0], 2, []])
-  })
 })
 
 test('stopWhen sees the steps and the usage before a crash, also if the app has its own onStepStart', async () => {

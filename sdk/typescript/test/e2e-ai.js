@@ -177,8 +177,8 @@ export async function checkChats(t, nodes, baton, logBytes) {
     const slow = barrier()
     const got = { fast: [], slow: [], other: [] }
     const openWith = (user, name, wait) => {
-      const onToolCall = async ({ toolCall: { toolCallId, input, idempotencyKey } }) => {
-        got[name].push(idempotencyKey)
+      const onToolCall = async ({ toolCall: { toolCallId, input, turn } }) => {
+        got[name].push(`${turn} ${input.n}`)
         await wait(input)
         void tab.addToolOutput({ tool: 'locate', toolCallId, output: `${name}${input.n}` })
       }

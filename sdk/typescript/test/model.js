@@ -56,7 +56,7 @@ export function scriptedChat(options) {
   const inputSchema = z.looseObject({})
   const execute = (input, options) => {
     script.runs.push(options.toolCallId)
-    script.keys.push(idempotencyKeyOf(options))
+    script.keys.push(idempotencyKeyOf(options, 'run', input.effect ?? input.n ?? options.toolCallId))
     return script.execute(input)
   }
   const tools = {

@@ -1,15 +1,13 @@
 // Tracks the open tool calls of an answer: those that have no result yet. The session's handlers, the task that writes
 // the answer, and the browser all use this module.
 import { isToolUIPart } from 'ai'
-import { type CallChunk, type Chunk, isResult } from './chunks.js'
+import { type Chunk, isResult } from './chunks.js'
 
 export interface OpenCall {
   /** The `toolCallId`. It is unique only within one step of the model. */
   id: string
   /** The index, among the answer's chunks, of the chunk that made this tool call. Unlike `id`, it is unique in the answer. */
   at: number
-  /** The idempotency key, if the model has made the call in this chat. */
-  key?: string | undefined
   byProvider?: boolean | undefined
   runsInPage?: boolean | undefined
   approvalId?: string | undefined
@@ -28,16 +26,7 @@ export function track(open: readonly OpenCall[], chunk: Chunk, at: number): read
     case 'reset-step':
       return chunk.open ?? open.filter(call => call.at < (chunk.to ?? 0))
     case 'tool-input-available':
-      return [
-        ...open,
-        {
-          id: chunk.toolCallId,
-          at,
-          key: chunk.idempotencyKey,
-          byProvider: chunk.providerExecuted,
-          runsInPage: chunk.runsInPage,
-        },
-      ]
+      return [...open, { id: chunk.toolCallId, at, byProvider: chunk.providerExecuted, runsInPage: chunk.runsInPage }]
     case 'tool-approval-request':
       return open.map(call =>
         call.id === chunk.toolCallId ? { ...call, approvalId: chunk.approvalId, approved: undefined } : call,
@@ -120,14 +109,6 @@ function abandonedText(call: OpenCall): string {
 /** Returns the error text that the model gets in place of a tool result that could not be stored. */
 export function unstoredText(error: Error): string {
   return `The tool has run, but its result was not stored: ${error.message}`
-}
-
-/**
- * Returns the idempotency key of the tool call in `chunk`. If the chunk has no `idempotencyKey`, the key is derived
- * from the answer's id and the chunk's index `at`.
- */
-export function keyOf(answerId: string, at: number, chunk: Chunk): string {
-  return (chunk as CallChunk).idempotencyKey ?? `${answerId}-${at}`
 }
 
 /** A browser page's response to a tool call: the user's approval or denial, or the result of a tool that ran in the page. */

@@ -20,7 +20,12 @@ export interface Entry {
   length?: number
   /** How many times a user has asked the model to extend this answer, with the call `continue`. Undefined means never. */
   continued?: number
+  /** The id of the turn's first answer, if this answer has replaced that one. */
+  turn?: string
 }
+
+/** Returns the id of an answer's turn, which lasts through its retries and regenerations. */
+export const turnOf = (answer: Entry): string => answer.turn ?? answer.id
 
 /**
  * One reply of the paginated query `content`, with some of a message's items. The items of an assistant message are its
@@ -61,7 +66,6 @@ export interface Progress {
 type ChunkOf<Type> = Extract<UIMessageChunk, { type: Type }>
 
 export type CallChunk = ChunkOf<'tool-input-available'> & {
-  idempotencyKey?: string
   /**
    * True if the tool has no `execute` function in the app, so that a page must supply the result. Undefined if unknown.
    */
@@ -86,7 +90,7 @@ export type Chunk = HasFiles &
     /** Is stored just before a tool runs. After this chunk, the tool may have had side effects. */
     | { type: 'tool-execution-start'; toolCallId: string }
     /** A whole message part in one chunk. `importChat` stores an answer as a `start` chunk, one such chunk per part, and `finish`. */
-    | { type: 'part'; part: UIMessage['parts'][number]; idempotencyKey?: string }
+    | { type: 'part'; part: UIMessage['parts'][number] }
   )
 
 /** A chunk with its index in the answer. */

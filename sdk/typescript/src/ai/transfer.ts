@@ -131,10 +131,6 @@ async function append(session: Chat, message: UIMessage, from: number): Promise<
 }
 
 function toChunks({ id, metadata, parts }: UIMessage): Chunk[] {
-  const toChunk = (part: UIMessage['parts'][number]): Chunk => ({
-    type: 'part',
-    part,
-    idempotencyKey: 'toolCallId' in part ? crypto.randomUUID() : undefined,
-  })
+  const toChunk = (part: UIMessage['parts'][number]): Chunk => ({ type: 'part', part })
   return [{ type: 'start', messageId: id, messageMetadata: metadata }, ...parts.map(toChunk), { type: 'finish' }]
 }

@@ -5,13 +5,8 @@ import { cpSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:f
 import { fileURLToPath, pathToFileURL } from 'node:url'
 
 export const faults = {
-  'a key is the id of its call': ['task/step-calls.js', 'this.#chooseKey(chunk)', 'given', /have one key/],
-  'a key differs in each attempt': [
-    'task/answer.js',
-    'key: keyOf(this.entry.id,',
-    'key: Math.random() + keyOf(this.entry.id,',
-    /under several keys/,
-  ],
+  'a key outlasts its turn': ['task/answer.js', 'turnOf(this.entry)', '0', /have one key/],
+  'a key differs in each attempt': ['task/answer.js', 'turnOf(this.entry)', 'Math.random()', /under several keys/],
   'an interrupted step stays': [
     'task/answer.js',
     "to === undefined ? [] : [{ type: 'reset-step', to }]",

@@ -88,8 +88,6 @@ export class Player {
   modelRequests = 0
   /** The keys under which each effect has happened. */
   effects = new Map()
-  /** The effects whose tools have thrown. */
-  failed = new Set()
 
   constructor(actions, keyOf) {
     this.actions = actions
@@ -107,8 +105,8 @@ export class Player {
   }
 
   /** Returns the page's result of a call. */
-  locate({ input: { item, result }, idempotencyKey }) {
-    this.#effect(item, idempotencyKey)
+  locate({ input: { item, result }, turn }) {
+    this.#effect(item, `${turn} ${item}`)
     return resultOf(result, item)
   }
 
@@ -132,8 +130,7 @@ export class Player {
         if (plan.hasPrelude) writer.write({ type: 'data-notice', data: 'transient secret', transient: true })
         const execute = async ({ item, result, writes, name }, options) => {
           if (writes) writer.write({ type: 'data-progress', data: item })
-          this.#effect(item, this.keyOf(options))
-          if (name === 'broken') this.failed.add(`${this.action}/${item}`)
+          this.#effect(item, this.keyOf(options, 'work', item))
           await point(`tool ${item}`)
           if (name === 'broken') throw new Error('out of order')
           return resultOf(result, item)

@@ -1,14 +1,14 @@
 import type { ChatInit, ChatOnToolCallCallback, UIMessage } from 'ai'
-import { keyOf, type OpenCall, waitsForResult } from '../calls.js'
-import type { Chunk } from '../chunks.js'
+import { type OpenCall, waitsForResult } from '../calls.js'
+import { type Chunk, turnOf } from '../chunks.js'
 import { Serial } from './link.js'
 import type { Mirror } from './mirror.js'
 import type { Transcript } from './transcript.js'
 
 export interface Listeners<M extends UIMessage> extends Pick<ChatInit<M>, 'onData' | 'onError' | 'onFinish'> {
-  /** The AI SDK's `onToolCall`, with an `idempotencyKey` like that of `idempotencyKeyOf`, which is the same in all tabs. */
+  /** The AI SDK's `onToolCall`, with the id of the `turn` for idempotency keys. All tabs and regenerations have the same. */
   onToolCall?: (event: {
-    toolCall: Parameters<ChatOnToolCallCallback<M>>[0]['toolCall'] & { idempotencyKey: string }
+    toolCall: Parameters<ChatOnToolCallCallback<M>>[0]['toolCall'] & { turn: string }
   }) => void | PromiseLike<void>
 }
 
@@ -107,9 +107,7 @@ export class Callbacks {
         // here.
         if (runsInPage !== false && !transcript.calls.some(call => call.at === at)) return
         this.handling = { transcript, at, id: toolCall.toolCallId }
-        await this.listeners.onToolCall?.({
-          toolCall: { ...toolCall, idempotencyKey: keyOf(transcript.entry.id, at, chunk) },
-        })
+        await this.listeners.onToolCall?.({ toolCall: { ...toolCall, turn: turnOf(transcript.entry) } })
       })
       .then(
         () => undefined,

@@ -1,7 +1,7 @@
 // Starts and ends answers. A chat runs at most one answer at a time, in the task `answer`.
 import { generateId } from 'ai'
 import { abandon, isWaiting } from '../calls.js'
-import type { Chunk, Entry } from '../chunks.js'
+import { type Chunk, type Entry, turnOf } from '../chunks.js'
 import { addChunks, addMessage, changeEntry, readContent, readTail } from './history.js'
 import { dequeue } from './queue.js'
 import type { ChatTx, Submission } from './schema.js'
@@ -17,9 +17,11 @@ export async function accept(tx: ChatTx, { message, identity, body, needsAnswer 
   if (needsAnswer) await addAnswer(tx, identity, body)
 }
 
-export async function addAnswer(tx: ChatTx, identity: string, body: unknown): Promise<void> {
+/** Starts an answer. It begins a turn, unless it regenerates the answer `replaced`. */
+export async function addAnswer(tx: ChatTx, identity: string, body: unknown, replaced?: Entry): Promise<void> {
   const messageId = generateId()
   await addMessage(tx, messageId, 'assistant', { type: 'start', messageId })
+  if (replaced) await changeEntry(tx, tx.state.last, { turn: turnOf(replaced) })
   startTask(tx, identity, body)
 }
 

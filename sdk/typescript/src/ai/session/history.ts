@@ -1,11 +1,10 @@
 // Reads a chat's messages, and adds to them.
 import type { UIMessage } from 'ai'
 import type { ListReader, TaskOutput } from '../../index.js'
-import { track } from '../calls.js'
+import { trackAll } from '../calls.js'
 import type { Chunk, Entry, Progress } from '../chunks.js'
 import type { HasFiles } from '../files.js'
 import { attachFiles } from './files.js'
-import { trackKeys } from './keys.js'
 import type { ChatReaders, ChatTx, ChatView } from './schema.js'
 
 export const contentKey = (number: number, end: number) => `${number}:${String(end).padStart(8, '0')}`
@@ -46,17 +45,12 @@ async function addContent(tx: ChatTx, items: readonly HasFiles[]): Promise<void>
   tx.content.set(contentKey(tx.state.last, tx.state.length), [...items])
 }
 
-/** Appends chunks to the last answer, and updates the open tool calls and the pending keys. */
+/** Appends chunks to the last answer, and updates the open tool calls. */
 export async function addChunks(tx: ChatTx, chunks: readonly Chunk[]): Promise<void> {
   if (chunks.length === 0) return
-  let { openCalls, pendingKeys } = tx.state
-  for (const [i, chunk] of chunks.entries()) {
-    pendingKeys = trackKeys(pendingKeys, openCalls, chunk)
-    openCalls = track(openCalls, chunk, tx.state.length + i)
-  }
+  const openCalls = trackAll(tx.state.openCalls, chunks, tx.state.length)
   await addContent(tx, chunks)
   tx.state.openCalls = openCalls
-  tx.state.pendingKeys = pendingKeys
 }
 
 /**

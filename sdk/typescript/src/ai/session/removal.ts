@@ -1,15 +1,11 @@
 // Takes messages out of a chat. No reader gets them from then on, and sweep.ts deletes their content.
 import { AppError } from '../../index.js'
-import { type OpenCall, track } from '../calls.js'
 import type { Entry } from '../chunks.js'
-import { changeEntry, contentKey, entriesBack, readContent, titleOf } from './history.js'
-import { addKeys, keyUsedBy } from './keys.js'
+import { changeEntry, contentKey, entriesBack, titleOf } from './history.js'
 import type { ChatTx } from './schema.js'
 
 /** How many of the latest messages are searched for a message to change or remove. */
 const searchMax = 4000
-/** How many of the answers that are taken back at once are read for their keys. */
-const takenBackMax = 10
 
 /** Yields the metadata of the chat's messages, newest first. Throws `too_old` if the caller iterates past `searchMax` messages. */
 export async function* searchBack(tx: ChatTx): AsyncGenerator<Entry, void> {
@@ -22,33 +18,6 @@ export async function* searchBack(tx: ChatTx): AsyncGenerator<Entry, void> {
 
 export async function findEntry(tx: ChatTx, id: string): Promise<Entry | undefined> {
   for await (const entry of searchBack(tx)) if (entry.id === id) return entry
-}
-
-/** Removes messages as `removeFrom` does, to be written again. The keys that their tools have used become pending. */
-export async function takeBackFrom(tx: ChatTx, first: Entry): Promise<void> {
-  const answers: number[] = []
-  for await (const { number, role } of searchBack(tx)) {
-    if (role === 'assistant') answers.unshift(number)
-    if (number === first.number) break
-  }
-  for (const number of answers.slice(0, takenBackMax))
-    tx.state.pendingKeys = addKeys(tx.state.pendingKeys, await readUsedKeys(tx, number))
-  await removeFrom(tx, first)
-}
-
-async function readUsedKeys(tx: ChatTx, number: number): Promise<string[]> {
-  const keys: string[] = []
-  let open: readonly OpenCall[] = []
-  for (let at = 0, more = true; more;) {
-    const page = await readContent(tx, number, at)
-    for (const chunk of page.items) {
-      const key = keyUsedBy(chunk, open)
-      if (key !== undefined) keys.push(key)
-      open = track(open, chunk, at++)
-    }
-    more = page.more
-  }
-  return keys
 }
 
 /** Removes the message `first` and all later ones. The caller must cancel a running answer beforehand. */
@@ -121,7 +90,6 @@ export async function removeAll(tx: ChatTx): Promise<void> {
     error: null,
     queue: [],
     openCalls: [],
-    pendingKeys: [],
     removed: [],
   })
   tx.state.removals++

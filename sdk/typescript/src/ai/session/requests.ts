@@ -23,7 +23,7 @@ import type { Ends } from './ends.js'
 import { checkFileRefs } from './files.js'
 import { addChunks, changeEntry, contentKey, readContent, readEntries } from './history.js'
 import { enqueue, isQueued, unqueue } from './queue.js'
-import { findEntry, removeAll, removeFrom, removeMessages, searchBack, takeBackFrom } from './removal.js'
+import { findEntry, removeAll, removeFrom, removeMessages, searchBack } from './removal.js'
 import type { ChatTx } from './schema.js'
 import { planSweep, sweep } from './sweep.js'
 
@@ -186,9 +186,9 @@ export class Requests {
     const isRetry = first && (await hasFailed(tx, first))
     const removed = isRetry ? await findSuccessor(tx, first) : first
     await this.ends.cancel(tx)
-    if (removed) await takeBackFrom(tx, removed)
+    if (removed) await removeFrom(tx, removed)
     if (isRetry) await retryAnswer(tx, first, checkBody(body))
-    else await addAnswer(tx, tx.identity, checkBody(body))
+    else await addAnswer(tx, tx.identity, checkBody(body), first?.role === 'assistant' ? first : undefined)
     await sweep(tx)
     return this.#finish(tx, { type: 'regenerate', body })
   }

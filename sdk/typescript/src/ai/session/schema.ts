@@ -61,8 +61,6 @@ export const state = {
   length: 0,
   /** The tool calls of the last message that have no result. */
   openCalls: [] as readonly OpenCall[],
-  /** The idempotency keys of the tool calls that may have had an effect, but have no result in the chat. Oldest first. */
-  pendingKeys: [] as readonly string[],
   /**
    * How many chunks the last answer had when it last resumed, after a tool response or a request to continue. 0 if it
    * never resumed. A page that has fewer chunks counts as out of date.

@@ -14,12 +14,10 @@ export interface Save {
   chunks: Chunk[]
 }
 
-/** Resolves to the chat's pending idempotency keys. */
-export async function save(tx: ChatTx, { at, chunks }: Save): Promise<readonly string[]> {
+export async function save(tx: ChatTx, { at, chunks }: Save): Promise<void> {
   if (at !== tx.state.length) throw new Error('an earlier part of the answer was not saved')
   await addChunks(tx, chunks)
   tx.push('changed')
-  return tx.state.pendingKeys
 }
 
 export function saveUsage(tx: ChatTx, usage: StepUsage): void {

@@ -9,8 +9,8 @@ import {
   type UIMessageChunk,
 } from 'ai'
 import { AppError, type TaskContext } from '../../index.js'
-import { abandon, isWaiting, keyOf, type OpenCall, trackAll, waitsForApproval } from '../calls.js'
-import { type Chunk, type Entry, isResult } from '../chunks.js'
+import { abandon, isWaiting, type OpenCall, trackAll, waitsForApproval } from '../calls.js'
+import { type Chunk, type Entry, isResult, turnOf } from '../chunks.js'
 import { type HasFiles, withAllFiles } from '../files.js'
 import { readPiece } from '../session/files.js'
 import { readTail } from '../session/history.js'
@@ -162,7 +162,7 @@ async function runAttempt(
 ): Promise<string | null> {
   const { state, entry, saved, earlier } = material
   const emitted = task.attempt > 1 ? await readTail(task.output('answer'), saved.length) : []
-  const recorder = new Recorder(task, entry.number, saved, emitted, state.pendingKeys)
+  const recorder = new Recorder(task, entry.number, saved, emitted)
   const request = { session: task.session, identity, body: state.body ?? undefined, state, call: task.call }
   try {
     return await new Attempt(task, entry, earlier, recorder, request, options).run()
@@ -249,9 +249,8 @@ class Attempt {
     const steps = countSteps(kept)
     return {
       steps,
-      calls: open
-        .filter(runs)
-        .map(call => ({ ...call, key: keyOf(this.entry.id, call.at, this.recorder.chunks[call.at]!) })),
+      turn: `${this.task.session} ${turnOf(this.entry)}`,
+      calls: open.filter(runs),
       // The model could repeat an interrupted call in other words, and so with another key.
       mayAskModel: async () =>
         !this.#openCalls().some(call => call.started || isWaiting(call)) &&

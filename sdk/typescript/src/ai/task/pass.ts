@@ -15,9 +15,11 @@ export interface Resumption {
   steps: number
   /**
    * The tool calls to resume: those that a crash interrupted, or that the user has approved or denied. The AI SDK runs
-   * or denies them before it calls the model. `key` is a call's idempotency key.
+   * or denies them before it calls the model.
    */
-  calls: readonly (OpenCall & { key: string })[]
+  calls: readonly OpenCall[]
+  /** Identifies the turn among those of all chats. */
+  turn: string
   /** Reports whether the model should be called once the resumed tool calls have finished. */
   mayAskModel(): Promise<boolean>
   /**
@@ -89,7 +91,7 @@ export class Pass {
     private readonly recorder: Recorder,
     private readonly resumption: Resumption,
   ) {
-    this.#calls = new StepCalls(resumption.calls, () => recorder.pendingKeys)
+    this.#calls = new StepCalls(resumption.calls, resumption.turn)
     this.#isDecided = resumption.calls.length === 0
   }
 

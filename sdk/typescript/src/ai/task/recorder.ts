@@ -38,14 +38,13 @@ export class Recorder {
 
   /**
    * `emitted` are the chunks that an earlier attempt pushed to pages, but did not save. They keep their indexes,
-   * because pages already have them. `pendingKeys` is the chat's state field of that name, which each save refreshes.
+   * because pages already have them.
    */
   constructor(
     private readonly task: Pick<TaskContext, 'emit' | 'call'>,
     private readonly number: number,
     saved: readonly Chunk[],
     emitted: readonly Chunk[],
-    public pendingKeys: readonly string[],
   ) {
     this.chunks = [...saved, ...emitted]
     this.#saved = saved.length
@@ -76,7 +75,7 @@ export class Recorder {
     const save: Save = { at: this.#saved, chunks: this.chunks.slice(this.#saved) }
     this.#saved = this.chunks.length
     this.#unsavedLength = 0
-    if (save.chunks.length > 0) this.pendingKeys = (await this.#call('save', save)) ?? []
+    if (save.chunks.length > 0) await this.#call('save', save)
   }
 
   /**

@@ -1,7 +1,7 @@
-// Gives each tool call an id that is unique in its step, and an idempotency key.
-import { createHash, randomUUID } from 'node:crypto'
+// Gives each tool call an id that is unique in its step, and each effect an idempotency key.
+import { createHash } from 'node:crypto'
 import { isDeepEqualData, type ToolSet } from 'ai'
-import { type CallChunk, type Chunk, isResult, throughJSON } from '../chunks.js'
+import { type Chunk, isResult, throughJSON } from '../chunks.js'
 
 /** A tool call as the AI SDK passes it to a tool. */
 export interface Execution {
@@ -16,31 +16,38 @@ export interface Call {
    */
   given: string
   id: string
-  key: string
   toolName?: string
   input?: unknown
   state: 'streaming' | 'complete' | 'running' | 'ended'
 }
 
-/**
- * The idempotency keys of started tool calls, by step and `toolCallId`. A step is identified by the `messages` array
- * that the AI SDK passes to its tools.
- */
-const keys = new WeakMap<object, Map<string, string>>()
+/** The turn of each step whose tools have started, by the `messages` array that the AI SDK passes to those tools. */
+const turns = new WeakMap<object, string>()
 
 /**
- * Returns the idempotency key of a tool call. Pass it the second argument of the tool's `execute`. The key is the same
- * for each call of this tool with an equal input, until the chat has a result for it. A thrown error is no result, and
- * `regenerate` takes results back. Throws a TypeError unless `streamText` got all the
- * options that `defineChat` passes to your function, as in `streamText({ ...turn, model, tools })`.
+ * Returns the key of one effect in the running turn, as in `idempotencyKeyOf(options, 'refund', order)`. `options` is the
+ * second argument of the tool's `execute`.
+ *
+ * A turn is the answer to one message, with its retries and regenerations. Equal arguments give one key throughout the
+ * turn, and any other turn has other keys. To have an effect twice in one turn, add a part that tells the two apart.
+ *
+ * The key has 32 hexadecimal digits. Throws a TypeError without the name of an effect, or unless `streamText` got all
+ * the options that `defineChat` passes to your function, as in `streamText({ ...turn, model, tools })`.
  */
-export function idempotencyKeyOf({ toolCallId, messages }: { toolCallId: string; messages: object }): string {
-  const key = keys.get(messages)?.get(toolCallId)
-  if (key === undefined)
+export function idempotencyKeyOf(options: { messages: object }, effect: string, ...parts: (string | number)[]): string {
+  if (!effect || ![effect, ...parts].every(part => ['string', 'number'].includes(typeof part)))
+    throw new TypeError(
+      "name the effect and what it acts on, in strings or numbers: idempotencyKeyOf(options, 'refund', order)",
+    )
+  const turn = turns.get(options.messages)
+  if (turn === undefined)
     throw new TypeError(
       'this tool call has no key: pass all of turn to streamText, and await turn.onToolExecutionStart in your own',
     )
-  return key
+  return createHash('sha256')
+    .update(JSON.stringify([turn, effect, ...parts.map(String)]))
+    .digest('hex')
+    .slice(0, 32)
 }
 
 export class StepCalls {
@@ -48,15 +55,12 @@ export class StepCalls {
   tools: ToolSet | undefined
   #calls: Call[]
 
-  /**
-   * `resumed` are the tool calls left from before a crash or an approval, with their idempotency keys. They run before
-   * the next model step. `pendingKeys` returns the keys for which the chat has no result.
-   */
+  /** `resumed` are the tool calls left from before a crash or an approval. They run before the next model step. */
   constructor(
-    resumed: readonly Pick<Call, 'id' | 'key'>[],
-    private readonly pendingKeys: () => readonly string[],
+    resumed: readonly Pick<Call, 'id'>[],
+    private readonly turn: string,
   ) {
-    this.#calls = resumed.map(({ id, key }) => ({ given: id, id, key, state: 'complete' }))
+    this.#calls = resumed.map(({ id }) => ({ given: id, id, state: 'complete' }))
   }
 
   get isRunning(): boolean {
@@ -69,8 +73,7 @@ export class StepCalls {
   }
 
   /**
-   * Tracks the tool call that a chunk belongs to, and returns the chunk to store, with the call's unique id and
-   * idempotency key.
+   * Tracks the tool call that a chunk belongs to, and returns the chunk to store, with the call's unique id.
    */
   rewrite(chunk: Chunk): Chunk {
     if (chunk.type === 'start-step') this.#calls = []
@@ -85,9 +88,8 @@ export class StepCalls {
         state: isResult(chunk) ? 'ended' : 'complete',
       })
       if (chunk.type === 'tool-input-error') return { ...chunk, toolCallId: call.id }
-      call.key = this.#chooseKey(chunk)
       const tool = this.tools?.[chunk.toolName]
-      return { ...chunk, toolCallId: call.id, idempotencyKey: call.key, runsInPage: tool && tool.execute == null }
+      return { ...chunk, toolCallId: call.id, runsInPage: tool && tool.execute == null }
     }
     const isOutput = chunk.type === 'tool-output-available' || chunk.type === 'tool-output-error'
     const call =
@@ -106,15 +108,8 @@ export class StepCalls {
     const call = (candidates.length > 1 && candidates.find(isSame)) || candidates[0]
     if (!call || this.runs(toolCallId)) return undefined
     call.state = 'running'
-    keys.set(messages, (keys.get(messages) ?? new Map()).set(toolCallId, call.key))
+    turns.set(messages, this.turn)
     return call
-  }
-
-  /** Returns the oldest pending key of an equal call that no call of this step has, or else a new key. */
-  #chooseKey({ toolName, input }: CallChunk): string {
-    const digest = sha256(JSON.stringify([toolName, input], sortFields))
-    const isFree = (key: string) => !this.#calls.some(call => call.key === key)
-    return this.pendingKeys().find(key => key === stamp(key, digest) && isFree(key)) ?? stamp(randomUUID(), digest)
   }
 
   #find(given: string, state: Call['state']): Call | undefined {
@@ -124,23 +119,8 @@ export class StepCalls {
   #add(given: string): Call {
     let id = given
     for (let n = 2; this.#calls.some(call => call.id === id); n++) id = `${given}_${n}`
-    const call: Call = { given, id, key: '', state: 'streaming' }
+    const call: Call = { given, id, state: 'streaming' }
     this.#calls.push(call)
     return call
   }
-}
-
-/** Replaces the last group of a UUID with a checksum of the others and of a call's digest, so that a key identifies its call. */
-function stamp(uuid: string, digest: string): string {
-  const random = uuid.slice(0, 24)
-  return random + sha256(random + digest).slice(0, 12)
-}
-
-function sha256(text: string): string {
-  return createHash('sha256').update(text).digest('hex')
-}
-
-function sortFields(_name: string, value: unknown): unknown {
-  if (typeof value !== 'object' || value === null || Array.isArray(value)) return value
-  return Object.fromEntries(Object.entries(value).sort(([a], [b]) => (a < b ? -1 : 1)))
 }
