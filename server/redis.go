@@ -60,7 +60,7 @@ func (p *redisPort) metrics() monitor.RedisSource {
 	return nil
 }
 
-// recentRefusals returns admin.NodeStatus.RedisRefusals.
+// recentRefusals returns the sorted names of the commands, functions and limits that the port has refused in the last hour.
 func (p *redisPort) recentRefusals(now time.Time) []string {
 	if server := p.Server(); server != nil {
 		return slices.Sorted(maps.Keys(server.Refusals(now.Add(-time.Hour))))

@@ -43,7 +43,7 @@ type Copied struct {
 	Problems []CopyProblem `json:"problems,omitempty"`
 }
 
-// CopyProblem describes the keys that have one problem.
+// CopyProblem is one reason why a copy has failed, with the number of keys that it concerns and a few of their names.
 type CopyProblem struct {
 	Problem  string   `json:"problem"`
 	Keys     int      `json:"keys"`

@@ -22,7 +22,7 @@ type unsupported struct {
 
 func (u unsupported) Error() string { return u.text }
 
-// Names of refusals. The others are "command:NAME", and lua.Reasons.
+// The names under which status, metrics and the log report a refusal. refusalNames adds those of commands and of Lua.
 const (
 	limitBudget        = "limit:budget"
 	limitCommandSize   = "limit:command-size"

@@ -94,7 +94,7 @@ func (d *Draft) RunOps(ops []*wire.KeyOp) []*wire.KeyReply {
 	return replies
 }
 
-// Try calls run, and takes back the operations that it has run on the draft if it reports false. Calls may be nested.
+// Try calls run. If run returns false, Try undoes the changes that run has made to the draft. Calls may be nested.
 func (d *Draft) Try(run func() bool) {
 	t := d.eval.t
 	changes, removed, writes := len(t.undoLog), len(d.eval.removed), len(d.writes)
