@@ -144,7 +144,7 @@ groups:
         for: 10m
         annotations: { summary: "{{ $labels.instance }} turns clients away, as it has too many connections: see baton clients --connections, and add nodes." }
       - alert: BatonRefusesRedisCommands # a series begins with its first refusal
-        expr: increase(baton_redis_unsupported_total[15m]) > 0 or (baton_redis_unsupported_total unless baton_redis_unsupported_total offset 15m)
+        expr: increase(baton_redis_unsupported_total[15m]) > 0 or (baton_redis_unsupported_total > 0 unless baton_redis_unsupported_total offset 15m)
         annotations: { summary: "The Redis port has refused {{ $labels.name }}, and its client may hide that: see docs/guides/redis/commands.md." }
       - alert: BatonFilesRunOut # each client of the Redis and web ports is one
         expr: process_open_fds{job=~"baton.*"} / process_max_fds > 0.8

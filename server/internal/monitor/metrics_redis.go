@@ -1,6 +1,9 @@
 package monitor
 
-import "time"
+import (
+	"maps"
+	"time"
+)
 
 // RedisSource has the counters of a Redis port.
 type RedisSource interface {
@@ -34,7 +37,9 @@ func (src *Sources) collectRedis(to sink) {
 		return
 	}
 	to.counter(metricRedisMany, src.Redis.ClientsRefused())
-	for name, count := range src.Redis.Refusals(time.Time{}) {
+	refusals := map[string]uint64{"limit:work": 0} // so that the metric exists before the first refusal
+	maps.Copy(refusals, src.Redis.Refusals(time.Time{}))
+	for name, count := range refusals {
 		to.counter(metricRedisUnsupported, count, name)
 	}
 	to.counter(metricRedisPaced, uint64(src.Redis.TotalPacingDelay().Seconds()))
