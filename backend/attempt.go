@@ -95,9 +95,8 @@ func (c *Client) exchange(ctx context.Context, url string, req *request) (*http.
 	if resp.StatusCode == http.StatusOK {
 		reader = progressReader{reader, &req.progressed}
 	}
-	body := bytes.NewBuffer(make([]byte, 0, min(resp.ContentLength, wire.ValueBytesMax)+bytes.MinRead))
-	_, err = body.ReadFrom(reader)
-	return resp, body.Bytes(), err
+	body, err := io.ReadAll(reader)
+	return resp, body, err
 }
 
 // progressReader sets a flag after each read.

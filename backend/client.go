@@ -46,7 +46,6 @@ type Client struct {
 	authorization string
 	transport     *http.Transport
 	router        *router
-	batcher       batcher
 }
 
 // New returns a client, which connects when it is used. It fails with [baton.CodeBadRequest] if cfg is invalid.
@@ -69,9 +68,7 @@ func New(cfg Config) (*Client, error) {
 		MaxIdleConnsPerHost: idleConnsPerNode,
 		DisableCompression:  true,
 	}
-	c := &Client{urls: urls, authorization: "Bearer " + token, transport: transport, router: newRouter(len(urls))}
-	c.batcher.client = c
-	return c, nil
+	return &Client{urls: urls, authorization: "Bearer " + token, transport: transport, router: newRouter(len(urls))}, nil
 }
 
 // Close closes the client's idle connections. Pending requests continue.

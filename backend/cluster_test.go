@@ -13,8 +13,6 @@ import (
 	"reflect"
 	"slices"
 	"strconv"
-	"strings"
-	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -50,11 +48,10 @@ func newMux() *handlers.Mux {
 
 // fixture is a real cluster with a proxy in front of each node.
 type fixture struct {
-	cfg     backend.Config
-	client  *backend.Client
-	admin   *admin.Client
-	relays  atomic.Int64 // responses from another node than the owner
-	batches atomic.Int64
+	cfg    backend.Config
+	client *backend.Client
+	admin  *admin.Client
+	relays atomic.Int64 // responses from another node than the owner
 	// loseNext, if set, is called when a node has responded. The client then gets 502 instead of that response.
 	loseNext atomic.Pointer[func()]
 }
@@ -62,9 +59,6 @@ type fixture struct {
 func (f *fixture) inspect(resp *http.Response) error {
 	if resp.Header.Get("Baton-Node") != resp.Header.Get("Baton-Owner")+resp.Header.Get("Baton-Leader") {
 		f.relays.Add(1)
-	}
-	if strings.HasSuffix(resp.Request.URL.Path, ":read") {
-		f.batches.Add(1)
 	}
 	if meanwhile := f.loseNext.Swap(nil); meanwhile != nil {
 		(*meanwhile)()
@@ -116,7 +110,6 @@ func TestWithCluster(t *testing.T) {
 	t.Run("owner", f.testOwner)
 	t.Run("keys", f.testKeys)
 	t.Run("leader", f.testLeader)
-	t.Run("batches", f.testBatches)
 	t.Run("updates asleep", func(t *testing.T) { f.testUpdates(t, f.client.Session("cart:asleep")) })
 	t.Run("updates awake", func(t *testing.T) { f.testUpdates(t, f.open(t, "cart:awake", backend.OpenOptions{})) })
 	t.Run("ttl", f.testTTL)
@@ -293,35 +286,4 @@ func (f *fixture) testUpdates(t *testing.T, s backend.Session) {
 	_, err := s.GetAll(ctx)
 	wantCode(t, err, "session_expired")
 	wantCode(t, s.Update(ctx, backend.Update{Deadline: &deadline}), "session_expired")
-}
-
-// Each read of a batch gets its own outcome, also beside reads that the batch does not serve.
-func (f *fixture) testBatches(t *testing.T) {
-	ctx, values := rig.Context(t), map[string]string{"cart:large": strings.Repeat("x", 20_000)}
-	for i := range 20 {
-		values[fmt.Sprint("cart:batched", i)] = fmt.Sprint(i)
-	}
-	for id, value := range values {
-		rig.Must(t, f.client.Session(id).Update(ctx, backend.Update{Open: true, Set: map[string][]byte{"k": []byte(value)}}))
-		defer f.client.Session(id).Destroy(ctx)
-	}
-	before := f.batches.Load()
-	rig.Eventually(t, "several batches", func() bool {
-		var reads sync.WaitGroup
-		for id, want := range values {
-			reads.Go(func() {
-				if got, _, err := f.client.Session(id).Get(ctx, "k"); string(got) != want || err != nil {
-					t.Errorf("%s: got %.20q, %v", id, got, err)
-				}
-			})
-		}
-		for id, code := range map[string]string{"cart:missing": "unknown_session", "other:1": "permission_denied", "": "bad_session_id"} {
-			reads.Go(func() {
-				_, err := f.client.Session(id).GetAll(ctx)
-				wantCode(t, err, code)
-			})
-		}
-		reads.Wait()
-		return f.batches.Load() > before+3
-	})
 }

@@ -61,13 +61,6 @@ func (r *router) chooseFirst(session string, isOfKeys bool) int {
 	return r.turn
 }
 
-// seemsAsleep reports whether a request for a session's keys would go to the leader.
-func (r *router) seemsAsleep(session string) bool {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return r.leader != 0 && r.owners[r.slotOf(session)] == 0
-}
-
 // chooseNext returns the node for the attempt that follows one at the given node.
 func (r *router) chooseNext(previous int) int {
 	r.mu.Lock()

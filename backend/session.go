@@ -94,10 +94,7 @@ func (s Session) Query(ctx context.Context, method string, payload []byte, optio
 	if len(options) > 0 {
 		return baton.Reply{}, wire.Errorf(wire.Code_BAD_REQUEST, "a back end's query has no options: use the setting confirmed-reads")
 	}
-	reply, ok, err := s.client.batcher.read(ctx, s.id, method, payload)
-	if !ok {
-		reply, err = s.send(ctx, http.MethodPost, "/queries/"+url.PathEscape(method), "", payload)
-	}
+	reply, err := s.send(ctx, http.MethodPost, "/queries/"+url.PathEscape(method), "", payload)
 	return baton.Reply{Payload: reply}, err
 }
 

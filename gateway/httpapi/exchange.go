@@ -299,7 +299,7 @@ func (x *exchange) isRaw() bool {
 }
 
 func (x *exchange) checkBody() error {
-	if x.isRaw() || x.route.label == labelBatch {
+	if x.isRaw() {
 		return nil
 	}
 	return checkJSON(x.body)

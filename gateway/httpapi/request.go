@@ -12,7 +12,6 @@ import (
 	"unicode/utf8"
 
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/internal/wire/kv"
 	"github.com/baton-cluster/baton/worker/backend"
 )
 
@@ -41,7 +40,6 @@ const (
 	labelCreate = "create"
 	labelPushes = "pushes"
 	labelList   = "list"
-	labelBatch  = "batch"
 )
 
 // sessionRoutes lists the routes below /v1/sessions/ID.
@@ -69,7 +67,6 @@ var sessionRoutes = []route{
 var clusterRoutes = []route{
 	{http.MethodGet, "sessions", labelList, mayListen, false, (*exchange).serveList},
 	{http.MethodPost, "sessions", labelCreate, mayListen, false, (*exchange).serveCreate},
-	{http.MethodPost, kv.BatchPath, labelBatch, mayListen, false, (*exchange).serveBatch},
 	{http.MethodPost, "revocations", "revoke", mayClose, false, (*exchange).serveRevoke},
 }
 

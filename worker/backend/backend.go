@@ -80,13 +80,6 @@ func New(ctx context.Context, cfg Config) *Caller {
 // Wait returns when the Caller's goroutines have ended. Call it after the context that was passed to New has ended.
 func (c *Caller) Wait() { c.jobs.Wait() }
 
-// Go runs f on a goroutine whose stack has grown already.
-func (c *Caller) Go(f func()) {
-	if !c.jobs.Go(f) {
-		go f()
-	}
-}
-
 var errBlockingCall = wire.Errorf(
 	wire.Code_BLOCKING_CALL,
 	"a handler that writes must not wait for a session, because that can deadlock and repeats after a crash: use tx.Send, or call from a task",

@@ -93,11 +93,7 @@ func EncodeBool(b bool) []byte {
 
 // EncodeFields encodes fields.
 func EncodeFields(fields ...[]byte) []byte {
-	size := 0
-	for _, f := range fields {
-		size += protowire.SizeBytes(len(f))
-	}
-	out := make([]byte, 0, size)
+	var out []byte
 	for _, f := range fields {
 		out = binary.AppendUvarint(out, uint64(len(f)))
 		out = append(out, f...)
@@ -121,13 +117,3 @@ func DecodeFields(p []byte, n int) ([][]byte, error) {
 	}
 	return out, nil
 }
-
-// A batch lets reads of several sessions share one HTTP request. Its body has their number in one byte, and three fields for
-// each: session, method and input. The response has two fields for each: the label of a code, and the reply or the error's
-// message. An empty label means that the read must be sent by itself.
-const (
-	BatchPath     = "sessions:read" // follows /v1/
-	BatchReadsMax = 64
-	// BatchFieldBytesMax bounds an input and a reply within a batch.
-	BatchFieldBytesMax = 8 << 10
-)

@@ -57,8 +57,7 @@ func compareLogins(ctx context.Context, r *harness.Run, cluster *nodes.Cluster, 
 	all := [][]string{cluster.WebURLs()}
 	one, errOne := batonLogins(token, all, value)
 	eight, errEight := batonLogins(token, slices.Repeat(all, 8), value)
-	// So many back ends, each of one node, hardly ever have two reads for a batch.
-	balanced, errBalanced := batonLogins(token, slices.Repeat(slices.Collect(slices.Chunk(all[0], 1)), *clients), value)
+	balanced, errBalanced := batonLogins(token, slices.Collect(slices.Chunk(all[0], 1)), value)
 	keys, err := etcd.connect(ctx, *conns, 0, value)
 	if err := errors.Join(errOne, errEight, errBalanced, err); err != nil {
 		return err
