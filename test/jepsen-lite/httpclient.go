@@ -74,10 +74,10 @@ func classifyResponse(resp httpResponse, err error) string {
 	return "unavailable"
 }
 
-// retry sends a request to the node first, and then to random nodes, until a response is not
+// retry sends a request to the node first, and then to the other nodes in turn, until a response is not
 // retryable. It fails only when ctx ends.
 func (h *httpClient) retry(ctx context.Context, req httpRequest, first int, rng *rand.Rand) (httpResponse, error) {
-	for attempts, node := 1, first; ; attempts, node = attempts+1, rng.IntN(len(h.nodes)) {
+	for attempts, node := 1, first; ; attempts, node = attempts+1, node+1 {
 		resp, err := h.send(ctx, req, node%len(h.nodes), drawTimeoutMS(rng))
 		if err == nil && resp.failure().Retryable {
 			err = errors.New(resp.String())
