@@ -25,6 +25,9 @@ func (st *Status) Advice() (out []string) {
 			fmt.Sprintf("%d sessions have no owner, because no active node can read their state version: start a build that can", n),
 		)
 	}
+	if st.DeadLetters > 0 {
+		out = append(out, fmt.Sprintf("messages that cannot return: %d; see baton session dead-letters", st.DeadLetters))
+	}
 	if st.FailedWork > 0 {
 		out = append(out, fmt.Sprintf("failed work, held tasks included: %d; see baton session list --failures", st.FailedWork))
 	}

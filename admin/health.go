@@ -81,7 +81,7 @@ func (st *Status) whyCellsUnhealthy(nodes int) string {
 
 // Fault is one reason why a running node cannot do its work. Code is one of starting, stopped,
 // disk_stalled, disk_full, snapshot_failed, no_leader, cut_off, not_committing, not_joined, no_lease, stalled,
-// certificate_expired, cell_removed, recovering, behind and, only in a Status, disk_low, no_app, no_handler,
+// certificate_expired, cell_removed, recovering, behind and, only in a Status, disk_low, no_app,
 // overloaded, slow_link, state_too_new and upgrade_failed.
 type Fault struct {
 	Code    string `json:"code"`
@@ -90,10 +90,6 @@ type Fault struct {
 
 // FaultNoApp is the code of a node that lacks an app: other nodes have that app, or the node has sessions for it.
 const FaultNoApp = "no_app"
-
-// FaultNoHandler is the code of a node at which an alarm, a task or a stream's close hook waits for a handler that the
-// node's build lacks, or that none of the connected apps has.
-const FaultNoHandler = "no_handler"
 
 // FaultOverloaded is the code of a node that has refused calls in the last ten seconds, because they would have waited too
 // long.

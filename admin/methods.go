@@ -48,22 +48,24 @@ var (
 
 // Sessions.
 var (
-	MethodSessions        = Method[SessionFilter, []SessionInfo]{Path: "/v1/sessions", Access: Inspects}
-	MethodUsers           = Method[UsersRequest, []UserUsage]{Path: "/v1/users", Access: Inspects}
-	MethodUnownedSessions = Method[SessionFilter, []SessionInfo]{Path: "/v1/sessions/unowned", Access: Inspects}
-	MethodSession         = Method[SessionRef, SessionInfo]{Path: "/v1/sessions/show", Access: Inspects}
-	MethodExplain         = Method[SessionRef, Explanation]{Path: "/v1/sessions/explain", Access: Inspects}
-	MethodReadSession     = Method[ReadRequest, SessionContent]{Path: "/v1/sessions/read", Access: ReadsData}
-	MethodReadItems       = Method[ItemsRequest, ItemPage]{Path: "/v1/sessions/items", Access: ReadsData}
-	MethodOpenSession     = Method[OpenRequest, OpenedSession]{Path: "/v1/sessions/open", Access: Changes, Once: true}
-	MethodCallSession     = Method[CallRequest, []byte]{Path: "/v1/sessions/call", Access: Changes, Once: true}
-	MethodCloseSession    = Method[SessionAct, struct{}]{Path: "/v1/sessions/close", Access: Changes, Leader: true, Once: true}
-	MethodRetryFailures   = Method[FailureRequest, []FailureOutcome]{Path: "/v1/sessions/retry", Access: Changes, Once: true}
-	MethodDiscardFailures = Method[FailureRequest, []FailureOutcome]{Path: "/v1/sessions/discard", Access: Changes, Once: true}
-	MethodReplaceSecret   = Method[ReplaceSecretRequest, ReplacedSecret]{Path: "/v1/sessions/replace-secret", Access: Changes, Once: true}
-	MethodBeginRestore    = Method[RestoreRequest, RestoreRef]{Path: "/v1/sessions/restore/begin", Access: Changes, Leader: true}
-	MethodStageRestore    = Method[RestorePage, struct{}]{Path: "/v1/sessions/restore/stage", Access: Changes, Leader: true}
-	MethodEndRestore      = Method[RestoreEnd, bool]{Path: "/v1/sessions/restore/end", Access: Changes, Leader: true}
+	MethodSessions          = Method[SessionFilter, []SessionInfo]{Path: "/v1/sessions", Access: Inspects}
+	MethodUsers             = Method[UsersRequest, []UserUsage]{Path: "/v1/users", Access: Inspects}
+	MethodUnownedSessions   = Method[SessionFilter, []SessionInfo]{Path: "/v1/sessions/unowned", Access: Inspects}
+	MethodSession           = Method[SessionRef, SessionInfo]{Path: "/v1/sessions/show", Access: Inspects}
+	MethodExplain           = Method[SessionRef, Explanation]{Path: "/v1/sessions/explain", Access: Inspects}
+	MethodReadSession       = Method[ReadRequest, SessionContent]{Path: "/v1/sessions/read", Access: ReadsData}
+	MethodReadItems         = Method[ItemsRequest, ItemPage]{Path: "/v1/sessions/items", Access: ReadsData}
+	MethodOpenSession       = Method[OpenRequest, OpenedSession]{Path: "/v1/sessions/open", Access: Changes, Once: true}
+	MethodCallSession       = Method[CallRequest, []byte]{Path: "/v1/sessions/call", Access: Changes, Once: true}
+	MethodCloseSession      = Method[SessionAct, struct{}]{Path: "/v1/sessions/close", Access: Changes, Leader: true, Once: true}
+	MethodRetryFailures     = Method[FailureRequest, []FailureOutcome]{Path: "/v1/sessions/retry", Access: Changes, Once: true}
+	MethodDeadLetters       = Method[DeadLetterFilter, []DeadLetter]{Path: "/v1/dead-letters", Access: Inspects}
+	MethodResolveDeadLetter = Method[DeadLetterRequest, struct{}]{Path: "/v1/dead-letters/resolve", Access: Changes}
+	MethodDiscardFailures   = Method[FailureRequest, []FailureOutcome]{Path: "/v1/sessions/discard", Access: Changes, Once: true}
+	MethodReplaceSecret     = Method[ReplaceSecretRequest, ReplacedSecret]{Path: "/v1/sessions/replace-secret", Access: Changes, Once: true}
+	MethodBeginRestore      = Method[RestoreRequest, RestoreRef]{Path: "/v1/sessions/restore/begin", Access: Changes, Leader: true}
+	MethodStageRestore      = Method[RestorePage, struct{}]{Path: "/v1/sessions/restore/stage", Access: Changes, Leader: true}
+	MethodEndRestore        = Method[RestoreEnd, bool]{Path: "/v1/sessions/restore/end", Access: Changes, Leader: true}
 )
 
 // Clients and their connections.

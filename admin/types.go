@@ -46,8 +46,9 @@ type Status struct {
 	VotesMissing int `json:"votes_missing"`
 
 	Sessions    SessionTotal `json:"sessions"`
-	FailedWork  int          `json:"failed_work"` // of all sessions; see FailureInfo
-	Keys        int          `json:"keys"`        // of the Redis protocol
+	FailedWork  int          `json:"failed_work"`            // of all sessions; see FailureInfo
+	DeadLetters int          `json:"dead_letters,omitempty"` // see DeadLetter
+	Keys        int          `json:"keys"`                   // of the Redis protocol
 	RedisBudget Budget       `json:"redis_budget"`
 	DiskBudget  Budget       `json:"disk_budget"`
 	// ShortOfDisk is set while a cell refuses growth and large writes, because too few of its voters have room on their disks.

@@ -5,14 +5,14 @@ package batontest_test
 var budgets = map[string]work{
 	"write":      {logBytes: 169, allocations: 21.9, rowOperations: 6.2, pebbleReads: 0},
 	"keyed call": {logBytes: 207, allocations: 22.5, rowOperations: 12.4, pebbleReads: 0},
-	"open":       {logBytes: 218, allocations: 100, rowOperations: 25.8, pebbleReads: 0},
+	"open":       {logBytes: 218, allocations: 94, rowOperations: 25.8, pebbleReads: 0},
 	"append":     {logBytes: 185, allocations: 41.8, rowOperations: 7.3, pebbleReads: 0},
 	"failover":   {logBytes: 26, allocations: 28.4, rowOperations: 7.5, pebbleReads: 0},
 	// A step with an empty result is one command. A wait is two: its start, and the start of the next attempt.
 	"step": {logBytes: 231, allocations: 94.6, rowOperations: 15.5, pebbleReads: 0},
 	"wait": {logBytes: 463, allocations: 179.3, rowOperations: 29.9, pebbleReads: 0},
 	// The query that wakes a session also restarts its TTL.
-	"wake": {logBytes: 108, allocations: 86, rowOperations: 17.7, pebbleReads: 2.3},
+	"wake": {logBytes: 108, allocations: 84, rowOperations: 16.3, pebbleReads: 2.3},
 	// The owner answers a query under its lease.
 	"query": {logBytes: 0, allocations: 0, rowOperations: 0, pebbleReads: 0},
 	// Whether a move or a drain reads pebble depends on the random ids of the migrations.

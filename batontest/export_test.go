@@ -41,11 +41,6 @@ func (c *Cluster) RestartNodes() {
 	}
 }
 
-// MissingHandlers returns what the owner of a session reports to `baton status`.
-func (c *Cluster) MissingHandlers(session string) []string {
-	return c.world.Node(c.ownerIndex(session)).Worker.MissingHandlers()
-}
-
 // DiscardFailures discards the failures that a session keeps.
 func (c *Cluster) DiscardFailures(session string) {
 	for _, kept := range c.listKept(session) {

@@ -12,8 +12,6 @@ import (
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/batontest"
 	"github.com/baton-cluster/baton/handlers"
-	"github.com/baton-cluster/baton/worker"
-	"github.com/baton-cluster/baton/worker/handler"
 )
 
 type (
@@ -135,12 +133,12 @@ func (l *ledgers) want(failed int, booked ...string) {
 }
 
 func TestWorkWithUnknownFieldWaitsForADeploy(t *testing.T) {
-	for route, failed := range map[string]int{"input": 1, "checkpoint": 1, "commit": 1, "result": 0} {
+	for _, route := range []string{"input", "checkpoint", "commit", "result"} {
 		t.Run(route, func(t *testing.T) {
 			runLedgers(t, func(l *ledgers) {
 				l.pay("ledger", route)
 				l.Advance(time.Minute)
-				l.want(failed)
+				l.want(1)
 				l.deploy()
 				l.want(0, "{1000 300}")
 			})
@@ -153,10 +151,7 @@ func TestMessageWithUnknownFieldKeepsItsPlace(t *testing.T) {
 		l.pay("cart", "message")
 		l.pay("cart", "plain message")
 		l.Advance(time.Minute)
-		l.want(0)
-		if got := l.MissingHandlers("ledger"); len(got) != 1 {
-			l.t.Errorf("the missing handlers are %q", got)
-		}
+		l.want(1)
 		l.deploy()
 		l.want(0, "{1000 300}cart", "{5 0}cart")
 	})
@@ -168,7 +163,7 @@ func TestWorkWithUnknownFieldIsKept(t *testing.T) {
 			runLedgers(t, func(l *ledgers) {
 				l.pay("ledger", route)
 				l.pay("cart", "plain message")
-				l.Advance(handler.MissingHandlerWait + time.Minute)
+				l.Advance(time.Minute)
 				if l.RetryFailures("ledger") == nil {
 					l.t.Error("the old build has applied the work")
 				}
@@ -181,19 +176,6 @@ func TestWorkWithUnknownFieldIsKept(t *testing.T) {
 			})
 		})
 	}
-}
-
-func TestMessageWithUnknownFieldReturnsFromAFullReceiver(t *testing.T) {
-	runLedgers(t, func(l *ledgers) {
-		for range worker.KeptMessagesMax + 1 {
-			l.pay("cart", "message")
-		}
-		l.Advance(handler.MissingHandlerWait + time.Minute)
-		l.want(worker.KeptMessagesMax)
-		if got := l.FailedWork("cart"); got != 1 {
-			l.t.Errorf("the sender keeps %d messages, want 1", got)
-		}
-	})
 }
 
 func TestStreamDataKeepsUnknownFields(t *testing.T) {

@@ -11,8 +11,6 @@ import (
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/batontest"
 	"github.com/baton-cluster/baton/handlers"
-	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/worker/handler"
 )
 
 var song = baton.Stream[none, string, string]("song")
@@ -114,21 +112,8 @@ func (r *rollback) want(kept int, events ...string) {
 	}
 }
 
-func TestWorkWithoutCodeWaits(t *testing.T) {
-	runRollback(t, func(t *testing.T, r *rollback) {
-		if got, want := r.MissingHandlers("s"), []string{"alarms", `the task "ship"`, `the task "sing"`}; !slices.Equal(got, want) {
-			t.Errorf("the missing handlers are %q, want %q", got, want)
-		}
-		r.want(0)
-		r.rollForward()
-		r.want(0, "done: gift ok", "done: song ok", "remind")
-	})
-}
-
 func TestWorkWithoutCodeIsKept(t *testing.T) {
 	runRollback(t, func(t *testing.T, r *rollback) {
-		r.Advance(handler.MissingHandlerWait)
-		r.want(3)
 		select {
 		case err := <-r.streamEnd:
 			if baton.CodeOf(err) != baton.CodeUnknownMethod {
@@ -137,47 +122,20 @@ func TestWorkWithoutCodeIsKept(t *testing.T) {
 		default:
 			t.Error("the stream's client still waits")
 		}
-		r.Advance(handler.MissingHandlerWait)
 		r.want(4) // also the close hook
-		if got := r.MissingHandlers("s"); len(got) > 0 {
-			t.Errorf("the missing handlers are still %q", got)
-		}
-
 		r.rollForward()
-		r.Advance(10 * time.Minute)
-		r.want(2, "done: gift ok", "done: song ok")
-		if err := r.RetryFailures("s"); err != nil {
-			t.Error(err)
-		}
+		r.Advance(5 * time.Minute)
 		r.want(0, "close", "done: gift ok", "done: song ok", "remind")
 	})
 }
 
 func TestWorkWithoutCodeIsDiscarded(t *testing.T) {
 	runRollback(t, func(_ *testing.T, r *rollback) {
-		r.Advance(handler.MissingHandlerWait)
 		r.DiscardFailures("s")
-		r.Advance(handler.MissingHandlerWait + time.Minute)
-		r.want(3) // the results of the tasks, and the close hook
+		r.Advance(time.Minute)
+		r.want(2) // the results of the tasks
 		r.DiscardFailures("s")
 		r.rollForward()
 		r.want(0)
-	})
-}
-
-func TestWorkWithoutCodeOutlastsADeploy(t *testing.T) {
-	runRollback(t, func(t *testing.T, r *rollback) {
-		res := r.Log().Commit(&wire.Command{Kind: &wire.Command_RegisterWorker{RegisterWorker: &wire.RegisterWorker{
-			Id: "canary", Name: "canary", Version: "v2", Nonce: []byte("nonce-of-canary!"),
-			Endpoint: &wire.Endpoint{Host: "canary", UserPort: 1, MgmtPort: 2},
-		}}})[0]
-		if res.GetCode() != wire.Code_OK {
-			t.Fatal(res.GetCode())
-		}
-		r.Advance(2 * handler.MissingHandlerWait)
-		r.want(0)
-		if got := r.MissingHandlers("s"); len(got) != 3 {
-			t.Errorf("the missing handlers are %q", got)
-		}
 	})
 }

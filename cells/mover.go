@@ -98,7 +98,7 @@ func (m *mover) beginNext(ctx context.Context) error {
 		expected, plans = expectedHandoff(cells), planHandoffs(cells)
 		if cells.List().Member(cells.ID()).GetState() == wire.CellState_CELL_STATE_LEAVING && !cells.Own().GetRetired() {
 			waits = len(cells.Own().GetSlots()) == 0 && cells.OutgoingMessages() > 0
-			if cells.IsEmpty() {
+			if cells.IsEmpty() && !cells.HasDeadLetters() { // the status asks the operator to resolve those
 				cmd = &wire.Command{Kind: &wire.Command_RetireCell{RetireCell: &wire.RetireCell{}}}
 			}
 		}

@@ -33,6 +33,7 @@ func newSessionCmd(con *console) *cobra.Command {
 		newSessionCallCmd(con), newSessionCloseCmd(con),
 		newSessionItemsCmd(con), newReplaceSecretCmd(con),
 		newSessionListCmd(con), newSessionShowCmd(con), newSessionRetryCmd(con), newSessionDiscardCmd(con),
+		newDeadLettersCmd(con),
 		newSessionRestoreCmd(con),
 	)
 	return cmd

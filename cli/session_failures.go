@@ -16,9 +16,8 @@ func newSessionRetryCmd(con *console) *cobra.Command {
 	return bindFailureCommand(con, &cobra.Command{
 		Use:   "retry [ID]",
 		Short: "Run failed work again",
-		Long: "A session keeps an alarm, a task's result or a returned message that neither its handler nor a hook has applied.\n" +
-			"This runs the handler once more, and then the failure hook. If both fail, the failure stays kept.\n\n" +
-			"A held task is tried at once. The command does not wait for that, and the task stays held unless it gets further.",
+		Long: "Runs the failed work of a session now. Work that fails again stays listed, and most of it is also retried by itself.\n\n" +
+			"The command does not wait for the attempt of a task, or for an app.",
 		Example: "  baton session retry order:7\n  baton session retry --all --prefix order:",
 	}, (*admin.Client).RetryFailures)
 }
@@ -27,7 +26,8 @@ func newSessionDiscardCmd(con *console) *cobra.Command {
 	return bindFailureCommand(con, &cobra.Command{
 		Use:   "discard [ID]",
 		Short: "Give up failed work without running it again",
-		Long: "Deletes the alarms, results of tasks and returned messages that a session keeps.\n\n" +
+		Long: "Deletes a failing alarm or the result of a task. A message returns to its sender, a member leaves without the hook,\n" +
+			"and a session whose expiry hook fails is deleted.\n\n" +
 			"A held task ends, and its result handler gets the error task_held. Nothing undoes its finished steps, unless that handler does.",
 		Example: "  baton session discard order:7 --failure 5f0c2a91d37b8e46",
 	}, (*admin.Client).DiscardFailures)
@@ -129,7 +129,7 @@ func formatFailureOutcome(o admin.FailureOutcome) string {
 	case admin.OutcomeFailed:
 		return fmt.Sprintf("%s: %q", o.Outcome, o.Error)
 	case admin.OutcomeScheduled:
-		return o.Outcome + "; `baton session show` tells whether it stays held"
+		return o.Outcome + "; `baton session show` tells whether it stays listed"
 	case admin.OutcomeEnded:
 		return o.Outcome + "; its result handler gets task_held"
 	}
@@ -143,6 +143,11 @@ func formatFailure(f admin.FailureInfo) string {
 		return fmt.Sprintf("failure %s, result of task %q, key %q", f.ID, f.Name, f.Key)
 	case admin.FailureOfHeldTask:
 		return fmt.Sprintf("failure %s, held task %q, key %q", f.ID, f.Name, f.Key)
+	case admin.FailureOfHook:
+		if f.Key != "" {
+			return fmt.Sprintf("failure %s, %s hook of %q", f.ID, f.Name, f.Key)
+		}
+		return fmt.Sprintf("failure %s, %s hook", f.ID, f.Name)
 	case admin.FailureOfMessage:
 		if f.From != "" {
 			return fmt.Sprintf("failure %s, message %q from %q", f.ID, f.Name, f.From)

@@ -276,8 +276,8 @@ func printSessionContents(w io.Writer, c admin.SessionContents) {
 	}
 	for _, f := range c.Failures {
 		fmt.Fprintf(w, "%s, since %s: %s %q", formatFailure(f), f.At.Format(time.RFC3339), f.Code, f.Message)
-		if f.Later > 0 {
-			fmt.Fprintf(w, "; %d later occurrences have failed too", f.Later)
+		if f.NeedsRetry {
+			fmt.Fprint(w, "; it waits for you")
 		}
 		fmt.Fprintln(w)
 	}

@@ -132,13 +132,9 @@ groups:
           increase(baton_alarm_runs_total{outcome="failed"}[15m]) > 0 or increase(baton_messages_total{outcome="dropped"}[15m]) > 0
           or increase(baton_hook_failures_total[15m]) > 0 or increase(baton_handler_timeouts_total[15m]) > 0
         annotations: { summary: "At {{ $labels.instance }} an alarm, a hook or a handler failed for good, or a message was dropped: its log names the session." }
-      - alert: BatonHandlerIsMissing
-        expr: baton_handlers_missing > 0
-        for: 2m
-        annotations: { summary: "At {{ $labels.instance }} work waits for a handler that the deployed code lacks: baton status names it. Deploy code that has it." }
       - alert: BatonHasFailedWork
         expr: max by (job, cell) (baton_failed_work) > 0
-        annotations: { summary: "{{ $value }} alarms, results or messages could not be applied, or tasks are held: see baton session list --failures, fix or roll back the code, and run baton session retry --all." }
+        annotations: { summary: "{{ $value }} tasks, alarms, messages or hooks keep failing: see baton session list --failures and baton session dead-letters, and fix or roll back the code." }
       - alert: BatonRefusesClients
         expr: rate(baton_user_refused_total[5m]) > 0 or rate(baton_redis_refused_total[5m]) > 0
         for: 10m

@@ -75,15 +75,6 @@ tests:
       - { series: 'baton_memory_limit_bytes{job="baton", instance="n2"}', values: '1e9x20' }
     alert_rule_test:
       - { eval_time: 2m, alertname: BatonMemoryIsFull, exp_alerts: [ { exp_labels: { job: baton, instance: n1 }, exp_annotations: { summary: "n1 takes 90% of the memory of its machine or container. All nodes hold the same data and may be killed together: give them more memory, or lower the Redis budget." } } ] }
-  - name: a handler is missing at n1 after a rollback, and at n2 for one minute of a deploy
-    interval: 15s
-    input_series:
-      - { series: 'baton_handlers_missing{job="baton", instance="n1"}', values: '1x19 0x8' }
-      - { series: 'baton_handlers_missing{job="baton", instance="n2"}', values: '0x8 1x3 0x15' }
-    alert_rule_test:
-      - { eval_time: 1m, alertname: BatonHandlerIsMissing }
-      - { eval_time: 3m, alertname: BatonHandlerIsMissing, exp_alerts: [ { exp_labels: { job: baton, instance: n1 }, exp_annotations: { summary: "At n1 work waits for a handler that the deployed code lacks: baton status names it. Deploy code that has it." } } ] }
-      - { eval_time: 6m, alertname: BatonHandlerIsMissing }
   - name: an app is overloaded
     interval: 15s
     input_series:

@@ -3,14 +3,11 @@ package handlers
 import "github.com/baton-cluster/baton/worker/handler"
 
 // The hooks in this file are handlers: each has a transaction, passes through the middleware, and takes
-// effect once. After an error or a panic nothing is written, and the node logs and counts the failure.
+// effect once. After an error or a panic nothing is written, and all but OnJoin are retried like an alarm.
 
-// OnAlarmFailure registers the hook for an alarm that will not be retried. err is the error of its last
-// run. A recurring alarm continues afterwards, unless the hook cancels it. For the result handler of a
-// task, name is "baton.task/", the task's name, "/" and its key, payload is the task's input, and [Tx.TaskResult] has its result.
-//
-// Without this hook, or if it fails, the session keeps the alarm or result until an operator retries or
-// discards it, or a handler cancels or replaces it. The session does not expire meanwhile.
+// OnAlarmFailure registers the hook for an alarm that has ended with a [Permanent] error or a [baton.AppError]. A recurring
+// alarm continues afterwards, unless the hook cancels it. For the result handler of a task, name is "baton.task/", the task's
+// name, "/" and its key, payload is the task's input, and [Tx.TaskResult] has its result.
 func (m *Mux) OnAlarmFailure(hook func(tx *Tx, name string, payload []byte, err error) error) {
 	mustBeNew("OnAlarmFailure", m.onAlarmFailure != nil)
 	m.onAlarmFailure = hook
@@ -23,10 +20,10 @@ type Message struct {
 	Payload []byte
 }
 
-// OnUndeliverable registers the hook that runs on the sender of a message that had no effect: the
-// receiver does not exist or has ended, it has no such method, or its handler failed. err has the
-// code, and up to 256 bytes of the text. Without this hook, or if it fails, the sender keeps up to 64 messages
-// for an operator; see [Mux.OnAlarmFailure]. If the sender has ended too, the message is dropped, logged and counted.
+// OnUndeliverable registers the hook that runs on the sender of a message that had no effect: the receiver does not exist, has
+// ended or is over its quota, its handler has returned a [Permanent] error or a [baton.AppError], or an operator has discarded
+// the message. err has the code, and up to 256 bytes of the text. Without this hook, or if the sender has ended too, the
+// message is kept for an operator.
 func (m *Mux) OnUndeliverable(hook func(tx *Tx, msg Message, err error) error) {
 	mustBeNew("OnUndeliverable", m.onUndeliverable != nil)
 	m.onUndeliverable = hook
@@ -62,18 +59,18 @@ func (m *Mux) OnJoin(hook func(tx *Tx, member Member) error) {
 }
 
 // OnLeave registers the hook that runs when a member's last client has detached, has been without its
-// connection for 3 seconds, or has not attached to a new owner within 15 seconds. It waits until the member's
-// streams have closed. It does not run when the session is closed.
+// connection for 15 seconds, or was expelled. It waits until the member's
+// streams have closed. It does not run when the session is closed, or if the member returns before it has succeeded.
 func (m *Mux) OnLeave(hook func(tx *Tx, member Member) error) {
 	mustBeNew("OnLeave", m.onLeave != nil)
 	m.onLeave = hook
 }
 
 // OnExpiry registers the hook that runs when a session's TTL has passed. It can read the state, and
-// send messages. The session ends with the hook's commit, also after an error, unless the hook sets an
+// send messages. The session ends with the hook's commit, unless the hook sets an
 // alarm or starts a task; then the TTL starts again afterwards.
 //
-// The hook does not run if the session has no owner for a minute after its TTL.
+// The hook is retried like an alarm. Until it has ended, requests get a retryable error, and messages wait.
 func (m *Mux) OnExpiry(hook func(tx *Tx) error) {
 	mustBeNew("OnExpiry", m.onExpiry != nil)
 	m.onExpiry = hook

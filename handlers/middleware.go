@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 
-	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/worker/handler"
 )
 
@@ -100,7 +99,7 @@ func (m *Mux) Use(middleware ...Middleware) {
 func (m *Mux) dispatch(r Request) ([]byte, error) {
 	if r.needsAllFields && r.method != nil && r.method.checkFields != nil {
 		if err := r.method.checkFields(r.Payload); err != nil {
-			return nil, handler.UnreadableError{Reason: wire.AsError(err).Message}
+			return nil, handler.Unreadable(err)
 		}
 	}
 	switch r.Kind {

@@ -107,8 +107,9 @@ func (m *Mux) handleQuickRead(name string, h ReadHandler) {
 // the session's owner, whether or not a client is attached, and takes effect
 // once, even across crashes and moves. Its writes commit together with the
 // removal of the alarm. After an error, a panic or the time limit nothing is
-// written, and the handler runs again: six times in all, after about 1, 2, 4, 8 and 16
-// seconds. Then, or at once after a [Permanent] error, the hook of [Mux.OnAlarmFailure] runs.
+// written, and the handler runs again, after a pause that doubles from a second
+// up to five minutes. After five failures the alarm is listed as failed work. A [Permanent] error or a [baton.AppError] ends
+// it, and goes to the hook of [Mux.OnAlarmFailure].
 func (m *Mux) OnAlarm(h func(tx *Tx, name string, payload []byte) error) {
 	mustBeNew("OnAlarm", m.onAlarm != nil)
 	m.onAlarm = h

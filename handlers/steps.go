@@ -26,7 +26,7 @@ import (
 //
 // run is called at least once. Pass the idempotency key, which is the same in all attempts of the step, to other
 // systems. The task's backoff and timeout apply to each step. A step is retried until it succeeds or has a final error:
-// a [Permanent] one, a [baton.AppError], or the last one that [TaskAttempts] allows. Step then returns an error with the
+// a [Permanent] one, a [baton.AppError], or the last one that [StepAttempts] allows. Step then returns an error with the
 // same code and text, but not the same type. That error is recorded too, and ends the task if it is returned. A result
 // that cannot be stored holds the task until an operator retries it.
 //
@@ -35,10 +35,29 @@ import (
 //
 // A task runs one step, group or wait at a time, from its own goroutine. Before its last step or wait, it reads, calls
 // and emits only inside steps. Otherwise it is held.
-func Step[T any](t *TaskCtx, name string, run func(ctx context.Context, idempotencyKey string) (T, error)) (T, error) {
+func Step[T any](
+	t *TaskCtx,
+	name string,
+	run func(ctx context.Context, idempotencyKey string) (T, error),
+	options ...StepOption,
+) (T, error) {
 	var result T
-	err := All(t, GroupStep(name, run, &result))
+	var attempts uint32
+	for _, o := range options {
+		attempts = o.attempts
+	}
+	err := t.runSteps(attempts, GroupStep(name, run, &result))
 	return result, err
+}
+
+// StepOption changes how a [Step] runs.
+type StepOption struct{ attempts uint32 }
+
+// StepAttempts bounds how often one step runs: 1 to 1000. A step that gives up may have had its effect, so do not limit one
+// that moves money or goods.
+func StepAttempts(n int) StepOption {
+	mustBeInRange("StepAttempts", n, 1, 1000)
+	return StepOption{uint32(n)}
 }
 
 // StepOfGroup is a step for [All]; see [GroupStep].
@@ -71,12 +90,14 @@ func GroupStep[T any](name string, run func(ctx context.Context, idempotencyKey 
 // All runs up to 1,000 steps together, and returns when all have ended. A step that fails does not stop the others,
 // and is retried without them. The error is that of the first step in the list that has failed for good, or else as in
 // [Step]. The steps of a group cannot emit, send to streams or save checkpoints.
-func All(t *TaskCtx, steps ...StepOfGroup) error {
+func All(t *TaskCtx, steps ...StepOfGroup) error { return t.runSteps(0, steps...) }
+
+func (t *TaskCtx) runSteps(attempts uint32, steps ...StepOfGroup) error {
 	keys := make([]string, len(steps))
 	for i, step := range steps {
 		keys[i] = step.key
 	}
-	answers, err := t.attempt.Steps.Begin(keys)
+	answers, err := t.attempt.Steps.Begin(keys, attempts)
 	if err != nil {
 		return err
 	}

@@ -24,7 +24,7 @@ type TypedTask[In any] struct {
 //
 // run does the work, on its own goroutine. It blocks neither the session's calls nor its moves, and
 // reads the session's keys and items through t. It runs at least once: again after an error, a panic, a timeout,
-// or the loss of its node, until an attempt succeeds or the attempts are used up. A node that shuts
+// or the loss of its node, until an attempt succeeds. After five failures it is listed as failed work. A node that shuts
 // down lets its attempts finish for server.Config.TaskGrace.
 //
 // A task that uses [Step] or [WaitFor] is a workflow: it keeps its progress, and can wait for days. Only its own
@@ -32,12 +32,12 @@ type TypedTask[In any] struct {
 //
 // An attempt whose context has ended before run returns has failed, also if run returns nil. Its result is dropped.
 //
-// run is not retried if its error is [Permanent], or is or wraps a refusal that another attempt would meet again, such
-// as [baton.CodeValueTooLarge]. docs/reference/errors.md lists those codes.
+// run is not retried if its error is [Permanent] or a [baton.AppError]. A refusal that another attempt would meet again, such
+// as [baton.CodeValueTooLarge], holds the task until an operator retries it. docs/reference/errors.md lists those codes.
 //
 // done is a handler that gets run's result, or the last attempt's error, with the code and text but
 // not the type. It takes effect exactly once, unless the task is cancelled. If done fails, it is
-// retried and then reported like an alarm; see [Mux.OnAlarm].
+// retried like an alarm; see [Mux.OnAlarm].
 //
 // If In or Out cannot hold all of the stored input or result, as after a rollback, the task waits for a build that can.
 //
@@ -73,7 +73,7 @@ func Task[In, Out any](
 		}
 		out, err := codec.DecodeAll[Out](def.codec, result, "result", name)
 		if err != nil {
-			return handler.UnreadableError{Reason: wire.AsError(err).Message}
+			return handler.Unreadable(err)
 		}
 		return done(tx, out, nil)
 	}
@@ -92,9 +92,8 @@ type taskDefinition struct {
 // TaskOption changes how a [Task] runs.
 type TaskOption struct{ apply func(*taskDefinition) }
 
-// TaskAttempts bounds how often a task runs: 1 to 1000, by default 5. An attempt whose node is lost
-// counts too. In a workflow it bounds the attempts of each step, which have no limit by default. That includes
-// a compensation, so to give up on one step, check [TaskCtx.Attempt] in it instead.
+// TaskAttempts bounds how often a task without steps runs: 1 to 1000. An attempt whose node is lost counts too. By default
+// there is no limit, except 5 for a task that feeds a stream. For a step, see [StepAttempts].
 func TaskAttempts(n int) TaskOption {
 	mustBeInRange("TaskAttempts", n, 1, 1000)
 	return TaskOption{func(d *taskDefinition) { d.policy.Attempts = uint32(n) }}
@@ -125,7 +124,7 @@ func mustBeInRange[T int | time.Duration](name string, v, lowest, highest T) {
 	}
 }
 
-// Permanent marks an error of a task or an alarm, so that it is not retried. It returns nil for nil.
+// Permanent marks an error of a task, an alarm, a message's handler or a hook, so that it is not retried. It returns nil for nil.
 func Permanent(err error) error {
 	if err == nil {
 		return nil

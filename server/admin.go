@@ -115,10 +115,8 @@ func (n *Node) localStatus() operator.LocalStatus {
 	l.RedisRefusals = n.redis.recentRefusals(n.wall())
 	l.QuotaWait = n.worker.QuotaWait()
 	l.TaskQueue = n.worker.SessionsWithWaitingTasks()
-	l.MissingInBuild = n.worker.MissingHandlers()
 	if n.apps != nil {
 		l.Apps = n.apps.Stats().Connected
-		l.MissingHandlers = n.apps.MissingHandlers()
 		l.AwaitedApps = n.apps.AwaitedPrefixes()
 		l.NewerSessions = n.apps.NewerSessions()
 	}

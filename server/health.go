@@ -82,7 +82,6 @@ func (n *Node) monitorSources() *monitor.Sources {
 		Meter:        n.meter,
 		History:      n.history.Stats,
 	}
-	src.MissingHandlers = n.countMissingHandlers
 	src.Database = n.cluster.DatabaseStats
 	src.BrokenLinks = n.links.Broken
 	src.DiskState = n.volume.State
@@ -107,13 +106,4 @@ func notReadyReason(c *cluster.Cluster) string {
 		return e.Message
 	}
 	return why.Error()
-}
-
-// countMissingHandlers implements monitor.Sources.MissingHandlers.
-func (n *Node) countMissingHandlers() int {
-	count := len(n.worker.MissingHandlers())
-	if n.apps != nil {
-		count += len(n.apps.MissingHandlers())
-	}
-	return count
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/baton-cluster/baton/internal/ctxerr"
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/store/state"
 	"github.com/baton-cluster/baton/worker"
 	"github.com/baton-cluster/baton/worker/task"
 )
@@ -58,6 +59,7 @@ func (n *Node) Shutdown(ctx context.Context) error {
 		n.cfg.Log.Warn("the node stops with sessions", "why", err)
 		err = nil
 	}
+	n.suspendTasksIfOwner()
 	awaitTasks(ctx, n.tasks, graceEnds-n.cfg.Clock.Now(), n.cfg.Clock, n.cfg.Log)
 	n.web.drain(ctx)
 	n.departure.RecordUnfinishedDrain(ctx, drainErr)
@@ -203,6 +205,15 @@ func (n *Node) Leave(ctx context.Context) error {
 
 // Left reports whether the node has left the cluster: see Leave.
 func (n *Node) Left() bool { return n.departure.HasLeft() }
+
+// suspendTasksIfOwner ends the attempts at their next checkpoints if no other node has taken this node's sessions.
+func (n *Node) suspendTasksIfOwner() {
+	n.cluster.FSM().View(func(st *state.Reader) {
+		if st.OwnsAnySession(n.ID()) {
+			n.tasks.Suspend()
+		}
+	})
+}
 
 // awaitTasks waits until a node's attempts have ended, for at most grace.
 func awaitTasks(ctx context.Context, tasks *task.Runner, grace time.Duration, clock env.Clock, log *slog.Logger) {

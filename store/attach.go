@@ -17,8 +17,8 @@ func applyAttach(tx *state.Tx, c *wire.Attach, res *wire.Result) {
 	client := string(c.GetClient())
 	switch s := findOwnedSession(tx, c, res); {
 	case s == nil:
-	case tx.IsExpiryAnnounced(s):
-		res.Code = wire.Code_SESSION_EXPIRED
+	case s.IsExpiring:
+		res.Code = wire.Code_RETRY
 	case client == "" || len(client) > wire.IDBytes || c.GetNumber() == 0 || len(c.GetIdentity()) > wire.IdentityBytesMax || len(c.GetTab()) > wire.TabIDBytes:
 		res.Code = wire.Code_BAD_REQUEST
 	// A delayed or repeated Attach must not undo a later Detach or Attach, so only a number above the highest seen

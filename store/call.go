@@ -103,8 +103,8 @@ func applyNodeWrite(tx *state.Tx, s *state.Session, c *wire.Write, res *wire.Res
 		w = &state.Window{Client: name}
 	}
 	switch caller := state.OwnerOf(from.GetCaller()); {
-	case tx.IsExpiryAnnounced(s):
-		res.Code = wire.Code_SESSION_EXPIRED
+	case s.IsExpiring && !from.GetUpkeep():
+		res.Code = wire.Code_RETRY
 	case !tx.IsValidCaller(caller):
 		res.Code = wire.Code_CLIENT_GONE
 		if tx.MayBecomeValidCaller(caller) {

@@ -166,13 +166,22 @@ func acceptMessage(tx *state.Tx, m *wire.Message) *wire.Receipt {
 		}
 	case sent.IsBefore(s.Opened) && !isMeantFor(s, m):
 		return &wire.Receipt{Code: wire.Code_UNKNOWN_SESSION}
-	case !tx.WaitingQueues(m.GetFrom(), inbox).HasCapacity(state.MessageSize(m)):
+	case tx.Summarize(s).FailedWork > 0 && exceedsShareOfInbox(tx, m): // it would hold back all messages of its cell
+		return &wire.Receipt{Code: wire.Code_QUOTA_EXCEEDED}
+	case !tx.WaitingQueues(m.GetFrom(), inbox).HasCapacity(state.MessageSize(m)), exceedsShareOfInbox(tx, m):
 		return &wire.Receipt{Code: wire.Code_INBOX_FULL}
 	case tx.WouldExceedBudget(state.MessageCharge(m)):
 		return &wire.Receipt{Code: wire.Code_BUDGET_EXCEEDED}
 	}
 	enqueueMessage(tx, proto.CloneOf(m))
 	return &wire.Receipt{}
+}
+
+// exceedsShareOfInbox reports whether too many messages of the sender or of the user of m wait for its receiver.
+func exceedsShareOfInbox(tx *state.Tx, m *wire.Message) bool {
+	size := state.MessageSize(m)
+	return tx.WaitingQueues(m.GetFrom(), m.GetTo()).OfSender.Plus(size).Exceeds(wire.SendsMax, wire.SendBytesMax) ||
+		!tx.FitsUserShare(m, size)
 }
 
 // applySettleMessages applies the receipts for a batch of messages in the sending cell. It deletes the delivered
@@ -193,7 +202,13 @@ func applySettleMessages(tx *state.Tx, c *wire.SettleMessages, res *wire.Result)
 			state.Outgoing.Delete(tx, m)
 		case code == wire.Code_QUOTA_EXCEEDED:
 			state.Outgoing.Delete(tx, m)
-			returnMessage(tx, firstValidWorker(tx), m, code, notOpenedText)
+			returnMessage(
+				tx,
+				firstValidWorker(tx),
+				m,
+				code,
+				"a quota keeps the receiver from opening, or from taking more of these messages",
+			)
 		case isFinalFailure(code):
 			state.Outgoing.Delete(tx, m)
 			returnMessage(tx, firstValidWorker(tx), m, code, "the receiver does not exist, or its id was opened later")

@@ -190,9 +190,7 @@ func addParcelContent(tx *state.Tx, s *state.Session, p *wire.Parcel, c *wire.Im
 	tx.AddSession(s)
 	shift := tx.ShiftFrom(p.GetTimeUs(), p.GetEntryTimeUs())
 	for _, m := range p.GetInbox() {
-		m = proto.CloneOf(m)
-		m.ExpiresUs = shift.Apply(table.LogTime, m.ExpiresUs)
-		state.Messages.Put(tx, m)
+		state.Messages.Put(tx, proto.CloneOf(m))
 	}
 	for _, m := range p.GetOutgoing() {
 		enqueueOutgoing(tx, proto.CloneOf(m))

@@ -99,7 +99,7 @@ func (w *world) audit(c *testCell, cmd *wire.Command, res *wire.Result, events [
 		}
 	}
 	for _, e := range events {
-		if e.Kind == state.EventMessageDropped {
+		if e.Kind == state.EventDeadLetter || e.Kind == state.EventMessageDropped {
 			errs = append(errs, w.auditFailure(e.Message, 0))
 		}
 	}
@@ -152,9 +152,6 @@ func (w *world) auditRow(c *testCell, id string, cmd *wire.Command) (err error) 
 	now.alarmUS = w.realTime(c, h.DueUS())
 	now.alarmLeftUS = state.TimeLeft(h.DueUS(), c.s.TimeUS())
 	now.inbox = c.s.Inbox(id, 0, 1)
-	if c.s.IsExpiryAnnounced(h) { // the TTL has ended, so no jump extends it
-		now.expiresUS = w.realTime(c, h.ExpiresUS)
-	}
 	switch {
 	case now.ownerValid && (e.in != c || !proto.Equal(r.Owner, e.row.Owner)) && r.Epoch <= e.row.Epoch:
 		err = fmt.Errorf("C5: epoch %d follows %d", r.Epoch, e.row.Epoch)

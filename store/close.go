@@ -68,10 +68,13 @@ func applyExpire(tx *state.Tx, c *wire.Expire, res *wire.Result) {
 		res.TimeUs = s.ExpiresUS
 	case tx.AwaitsRecoveredClients() && !tx.ExpiredInOutage(s):
 		res.Code = wire.Code_RETRY
-	case c.GetAnnounce() && !tx.IsExpiryAnnounced(s):
-		announceExpiry(tx, s, 0)
-	default:
+	case !c.GetAnnounce():
 		expireSession(tx, s, res)
+	case len(tx.Inbox(s.ID, 0, 1)) > 0: // the hook must see the effects of earlier messages, and each of those is a use
+		s.ResetTTL(tx.TimeUS())
+		res.TimeUs = s.ExpiresUS
+	default:
+		announceExpiry(tx, s)
 	}
 }
 
@@ -80,17 +83,21 @@ func expireSession(tx *state.Tx, s *state.Session, res *wire.Result) {
 	res.After = tx.Position()
 }
 
-// expiryHookUS is how long, in microseconds, a session is kept after its TTL has passed, so that its owner can run the
-// application's expiry hook.
-const expiryHookUS = 60_000_000
+// announceExpiry stops the TTL of an expired session, and sends the session a message that makes its owner run the
+// application's expiry hook. It leaves s.Change, the version of the owner's copy of the session, as it is, because that copy
+// does not include the end of the TTL.
+func announceExpiry(tx *state.Tx, s *state.Session) {
+	enqueueMessage(tx, &wire.Message{To: s.ID, ExpiresUs: s.ExpiresUS})
+	s.IsExpiring = true
+	s.ResetTTL(tx.TimeUS())
+}
 
-// announceExpiry postpones the end of an expired session by expiryHookUS, and sends the session a message that makes
-// its owner run the application's expiry hook. It leaves s.Change, the version of the owner's copy of the session, as
-// it is, because that copy does not include the end of the TTL. A cause other than 0 gives the hook the idempotency key of
-// an earlier announcement.
-func announceExpiry(tx *state.Tx, s *state.Session, cause uint64) {
-	s.ExpiresUS = state.SaturatingAdd(tx.TimeUS(), expiryHookUS)
-	enqueueMessage(tx, &wire.Message{To: s.ID, ExpiresUs: s.ExpiresUS, Cause: cause})
+// finishExpiry ends a session after its expiry hook, unless the hook has given the session further work.
+func finishExpiry(tx *state.Tx, s *state.Session) {
+	s.IsExpiring = false
+	if !s.IsInUse() {
+		endSession(tx, s, wire.Code_SESSION_EXPIRED, "session expired")
+	}
 }
 
 // endSession removes a session that was closed or has expired. It aborts the session's migration with the given note as

@@ -11,6 +11,14 @@ import (
 	"github.com/baton-cluster/baton/store/state"
 )
 
+func init() {
+	declare(
+		(*wire.Command).GetResolveDeadLetter,
+		applyResolveDeadLetter,
+		properties{5, afterInit, anyCell, waitsForRecovery, followersAwait},
+	)
+}
+
 // checkSends validates the messages that a Write sends to other sessions, without reference to the state.
 func checkSends(sends []*wire.Message) wire.Code {
 	var total state.Size
@@ -41,7 +49,7 @@ func hasCapacityToSend(tx *state.Tx, from string, sends []*wire.Message) bool {
 	for _, m := range sends {
 		to := m.GetTo()
 		added[to] = added[to].Plus(state.MessageSize(m))
-		if !tx.WaitingQueues(from, to).Plus(cells.OutgoingQueues(from, to)).HasCapacity(added[to]) {
+		if !tx.WaitingQueues(from, to).Plus(cells.OutgoingQueues(from, to)).HasCapacity(added[to]) || !tx.FitsUserShare(m, added[to]) {
 			return false
 		}
 	}
@@ -120,8 +128,8 @@ func sendThroughCourier(tx *state.Tx, m *wire.Message) {
 }
 
 // returnMessage sends the message m back to its sender, after it has set the code and the text of the failure in m. If
-// m has failed before, or its sender has ended, m is dropped instead, and an event asks the worker with the id reporter
-// to report the loss. The message that announces a session's expiry has no sender, and is dropped silently.
+// m has failed before, or its sender has ended, m becomes a dead letter instead, and an event asks the worker with the id
+// reporter to report that. The message that announces a session's expiry has no sender, and is dropped silently.
 func returnMessage(tx *state.Tx, reporter string, m *wire.Message, failure wire.Code, text string) {
 	if m.ExpiresUs != 0 {
 		return
@@ -133,38 +141,76 @@ func returnMessage(tx *state.Tx, reporter string, m *wire.Message, failure wire.
 		enqueueMessage(tx, m)
 	case first && sender == nil && tx.MissingSessionCode(m.From) == wire.Code_OTHER_CELL:
 		enqueueOutgoing(tx, m)
+	case tx.MayKeepDeadLetter(m):
+		state.DeadLetters.Put(tx, m)
+		tx.Emit(state.Event{Kind: state.EventDeadLetter, Worker: reporter, Message: m})
 	default:
 		tx.Emit(state.Event{Kind: state.EventMessageDropped, Worker: reporter, Message: m})
 	}
 }
 
 // applyDeliveryWrite applies the Write of the handler that has received a message from another session, and removes the
-// message from the inbox. Only the first message of the inbox is accepted, so each message takes effect at most once,
-// and in order.
+// message from the inbox. So each message takes effect at most once.
 func applyDeliveryWrite(tx *state.Tx, s *state.Session, c *wire.Write, res *wire.Result) {
-	d, inbox := c.GetDelivery(), tx.Inbox(s.ID, 0, 1)
-	if res.Duplicate = len(inbox) == 0 || inbox[0].Id > d.GetId(); res.Duplicate {
-		return
-	}
-	switch m := inbox[0]; {
-	case m.Id < d.GetId():
+	d := c.GetDelivery()
+	switch m := tx.InboxMessage(s.ID, d.GetId()); {
+	case m == nil:
+		res.Duplicate = true
+	case overtakesFirstMessage(tx, s, m):
 		res.Code = wire.Code_SEQ_MISMATCH
-	// The message announces an expiry that no longer holds, because an earlier handler has set a timer.
-	case m.ExpiresUs != 0 && m.ExpiresUs != s.ExpiresUS:
+	case m.ExpiresUs != 0 && !s.IsExpiring: // from a backup of release 0.5; the expiry is announced again
 		state.Messages.Delete(tx, m)
 		res.Duplicate = true
+	case d.GetStays():
+		applyUnattendedWrite(tx, s, c, nil, res)
 	case applyUnattendedWrite(tx, s, c, m, res):
 		state.Messages.Delete(tx, m)
 		if d.GetFailure() != wire.Code_OK {
 			returnMessage(tx, s.Owner.Worker, m, d.GetFailure(), d.GetFailureText())
 		}
-		// The session ends after its expiry hook, unless the hook has set a timer, which stops the TTL, or has had no space.
-		switch code := d.GetFailure(); {
-		case m.ExpiresUs == 0 || m.ExpiresUs != s.ExpiresUS:
-		case code == wire.Code_BUDGET_EXCEEDED, code == wire.Code_QUOTA_EXCEEDED, code == wire.Code_INBOX_FULL:
-			announceExpiry(tx, s, cmp.Or(m.Cause, m.Id))
-		default:
-			endSession(tx, s, wire.Code_SESSION_EXPIRED, "session expired")
+		if m.ExpiresUs != 0 {
+			finishExpiry(tx, s)
 		}
 	}
+}
+
+// overtakesFirstMessage reports whether m must wait for the first message of the inbox, which is of the same sender or announces
+// the expiry. The owner keeps the order of the others, because a check here would read all messages that are held back.
+func overtakesFirstMessage(tx *state.Tx, s *state.Session, m *wire.Message) bool {
+	first := tx.Inbox(s.ID, 0, 1)[0]
+	return first.Id != m.Id && (s.IsExpiring || first.RetryTimer().Equal(m.RetryTimer()))
+}
+
+// applyResolveDeadLetter discards a dead letter, or sends it to the session that has its receiver's id now.
+func applyResolveDeadLetter(tx *state.Tx, c *wire.ResolveDeadLetter, res *wire.Result) {
+	if c.GetCause() == 0 {
+		res.Code = wire.Code_BAD_REQUEST
+		return
+	}
+	letter := tx.DeadLetter(c.GetCause())
+	if letter == nil {
+		res.Duplicate = true
+		return
+	}
+	if !c.GetDiscard() {
+		res.Code = sendAgain(tx, proto.CloneOf(letter))
+	}
+	if res.Code == wire.Code_OK {
+		state.DeadLetters.Delete(tx, letter)
+	}
+}
+
+func sendAgain(tx *state.Tx, m *wire.Message) wire.Code {
+	m.Failure, m.FailureText = wire.Code_OK, ""
+	switch missing := tx.MissingSessionCode(m.To); {
+	case !hasCapacityToSend(tx, m.From, []*wire.Message{m}):
+		return wire.Code_INBOX_FULL
+	case tx.HasSession(m.To):
+		enqueueMessage(tx, m)
+	case missing == wire.Code_OTHER_CELL:
+		sendThroughCourier(tx, m)
+	default:
+		return missing
+	}
+	return wire.Code_OK
 }

@@ -60,18 +60,24 @@ func TestWriteOfEarlierStateIsRefused(t *testing.T) {
 	}
 }
 
-// No client revives a session that waits for its expiry hook. An earlier message can, and then the
-// hook has no effect.
+// The hook comes after earlier messages, and then nothing but the hook ends or revives the session.
 func TestAnnouncedExpiry(t *testing.T) {
 	h := newHarness(t)
 	h.open("s", "w1")
 	h.sendTo("s", 1)
+	announce := with(h.expireCmd("s"), func(c *wire.Command) { c.GetExpire().Announce = true })
 	h.tick(2 * ttl)
-	h.ok(with(h.expireCmd("s"), func(c *wire.Command) { c.GetExpire().Announce = true }))
-	h.refuse(wire.Code_SESSION_EXPIRED, h.attachCmd("s", "c", 1))
-	h.ok(h.deliverCmd("s", func(w *wire.Write) { w.Timers = []*wire.TimerChange{{Id: &wire.TimerID{Name: "a"}, AfterUs: second}} }))
-	h.do(h.deliverCmd("s", func(w *wire.Write) { w.Changes = []*wire.Change{put("k", "paid out")} }))
-	if state, inbox := h.row("s").State, h.s.Inbox("s", 0, 1); len(state)+len(inbox) != 0 {
-		t.Errorf("state %v, inbox %v", state, inbox)
+	h.ok(announce)
+	h.ok(h.deliverCmd("s", func(*wire.Write) {}))
+	h.tick(2 * ttl)
+	h.ok(announce)
+	h.ok(h.deliverCmd("s", func(w *wire.Write) { w.GetDelivery().Stays = true }))
+	h.tick(100 * ttl)
+	h.refuse(wire.Code_RETRY, h.expireCmd("s"))
+	h.refuse(wire.Code_RETRY, h.attachCmd("s", "c", 1))
+	h.refuse(wire.Code_RETRY, h.nodeCallCmd("s"))
+	h.ok(h.deliverCmd("s", func(*wire.Write) {}))
+	if h.s.HasSession("s") {
+		t.Error("the session outlives its hook")
 	}
 }

@@ -101,6 +101,9 @@ func checkOpen(tx *state.Tx, c *wire.OpenSession, size int) wire.Code {
 	case cells.OpenClockUS() > c.GetDeadlineUs():
 		return wire.Code_OPEN_TOO_LATE
 	case tx.HasSession(id):
+		if tx.Header(id).IsExpiring {
+			return wire.Code_RETRY
+		}
 		return wire.Code_SESSION_EXISTS
 	case tx.HasOutcome(id, c.GetKeys().GetCall()):
 		return wire.Code_SESSION_CLOSED

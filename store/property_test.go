@@ -749,7 +749,13 @@ func (g *generator) sends() (list []*wire.Message) {
 
 // deliveryCommand is the outcome of a message's handler, sometimes out of order.
 func (g *generator) deliveryCommand(id string, epoch uint64, o *wire.Owner, r *wire.SessionRow) *wire.Command {
-	d := &wire.Delivery{Id: 1}
+	for m := range g.s.DeadLettersAfter(0) {
+		if choice := g.number("dead letter", 5); choice < 2 {
+			resolve := &wire.ResolveDeadLetter{Cause: m.Cause, Discard: choice == 0}
+			return &wire.Command{Kind: &wire.Command_ResolveDeadLetter{ResolveDeadLetter: resolve}}
+		}
+	}
+	d := &wire.Delivery{Id: 1, Stays: g.number("stays", 5) == 5}
 	if inbox := g.s.Inbox(id, 0, 2); len(inbox) > 0 {
 		d.Id = inbox[g.number("which", uint64(len(inbox)-1))].Id - g.number("an earlier message", 3)/3
 	}

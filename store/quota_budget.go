@@ -48,7 +48,7 @@ func (p *writePlan) checkBudgetAndQuota(tx *state.Tx, s *state.Session, c *wire.
 		return wire.Code_OK
 	case hasRecord && tx.WouldExceedBudget(added+state.RecordCharge(c.GetReply())):
 		return wire.Code_BUDGET_EXCEEDED
-	case isDeletion(tx, c), c.GetNode().GetRefused():
+	case isDeletion(tx, c), c.GetNode().GetRefused(), c.GetNode().GetUpkeep():
 		return wire.Code_OK
 	case s.Closing && fitsClosingAllowance(tx, c): // the session frees its space only after the close hooks of its streams
 		return wire.Code_OK
@@ -77,8 +77,7 @@ func isDeletion(tx *state.Tx, c *wire.Write) bool {
 	case c.GetClose():
 		return fitsClosingAllowance(tx, c)
 	}
-	setsTimer := slices.ContainsFunc(c.GetTimers(), func(t *wire.TimerChange) bool { return !t.GetCancel() })
-	return len(c.GetTimers()) > 0 && !setsTimer && !storesData(c)
+	return len(c.GetTimers()) > 0 && !setsTimer(c) && !storesData(c)
 }
 
 // closingAllowance is how many bytes of messages, such as a last bill, a Write of a closing session may add beyond the

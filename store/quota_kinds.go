@@ -93,7 +93,7 @@ func newBill(tx *state.Tx, s *state.Session, c *wire.Write, delivered *wire.Mess
 		quotaRule: quotaRules[classifyWrite(tx, s, c, user)],
 		delivered: delivered,
 		closes:    s.Closing || c.GetClose(),
-		expires:   delivered.GetExpiresUs() != 0 && len(c.GetTimers()) == 0,
+		expires:   delivered.GetExpiresUs() != 0 && !setsTimer(c),
 	}
 	if b.paidBy == itsUser && !c.GetByOpener() {
 		b.guest = user

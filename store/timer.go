@@ -40,9 +40,12 @@ func planTimers(tx *state.Tx, s *state.Session, c *wire.Write) (edits []timerEdi
 }
 
 // timerGrowth returns by how many timers, and by how many bytes, the edits make a session larger. Both numbers may be
-// negative.
+// negative. Retry timers do not count: the owner bounds them.
 func timerGrowth(edits []timerEdit) (count, bytes int) {
 	for _, e := range edits {
+		if e.id.IsRetry() {
+			continue
+		}
 		if e.new != nil {
 			count++
 		}
@@ -58,11 +61,21 @@ func timerGrowth(edits []timerEdit) (count, bytes int) {
 // opener, for back ends, and for guests who have few (P9).
 func mayAddTimers(tx *state.Tx, s *state.Session, c *wire.Write, added int) bool {
 	const few = 2 // a stream and its task
-	total := s.Timers() + added
-	if total <= wire.AlarmsMax/4*3 || total > wire.AlarmsMax || !s.Shared || wire.DecodeCallerKey(c.GetUser()).IsZero() {
+	const forAll = wire.AlarmsMax / 4 * 3
+	if s.Timers()+added <= forAll {
+		return true
+	}
+	user := wire.DecodeCallerKey(c.GetUser())
+	retries, ofUser := tx.CountTimers(s, user)
+	total := s.Timers() - retries + added
+	if total <= forAll || total > wire.AlarmsMax || !s.Shared || user.IsZero() {
 		return total <= wire.AlarmsMax
 	}
-	return tx.CountTimersOf(s, wire.DecodeCallerKey(c.GetUser()))+added <= few
+	return ofUser+added <= few
+}
+
+func setsTimer(c *wire.Write) bool {
+	return slices.ContainsFunc(c.GetTimers(), func(t *wire.TimerChange) bool { return !t.GetCancel() })
 }
 
 // recordsFailureOnly reports whether the Write c does nothing but note in a timer that the timer's handler has failed.

@@ -32,7 +32,6 @@ func updateTTL(tx *state.Tx, s *state.Session, c *wire.Write) {
 			s.RenewTTL(tx.TimeUS()) // so the next reads and writes need not move the session in the index of expiries
 		}
 	case s.TTLUS == former && !isUse(tx, c):
-	case c.GetNode() == nil && tx.IsExpiryAnnounced(s): // a node's Write is refused then
 	case s.TTLUS < former:
 		s.ResetTTL(tx.TimeUS())
 	default:
@@ -56,8 +55,10 @@ func applyRenewSession(tx *state.Tx, c *wire.RenewSession, res *wire.Result) {
 	case s == nil:
 	case !isValidTypeTTL(c.GetTtlUs()):
 		res.Code = wire.Code_BAD_REQUEST
-	case s.FirstEpoch != c.GetFirstEpoch(), tx.IsExpiryAnnounced(s), tx.ExpiredInOutage(s):
+	case s.FirstEpoch != c.GetFirstEpoch(), tx.ExpiredInOutage(s):
 		res.Code = wire.Code_SESSION_EXPIRED
+	case s.IsExpiring:
+		res.Code = wire.Code_RETRY
 	case !s.IsInUse():
 		s.TTLUS = max(s.TTLUS, c.GetTtlUs())
 		s.RenewTTL(tx.TimeUS())

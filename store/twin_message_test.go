@@ -37,9 +37,13 @@ func (w *twin) exchange(r, old *wire.SessionRow, c *wire.Write) {
 	}
 	w.sessions[r.Id] = r
 	if d := c.GetDelivery(); d != nil {
-		m := w.inbox(r.Id)[0]
+		m := w.inboxMessage(r.Id, d.Id)
+		if d.Stays {
+			return
+		}
 		w.removeMessage(m, d.Failure, d.FailureText)
-		if m.ExpiresUs != 0 && m.ExpiresUs == r.ExpiresUs {
+		r.IsExpiring = false
+		if m.ExpiresUs != 0 && !twinInUse(r) {
 			w.retire(r, wire.Code_SESSION_EXPIRED, "session expired")
 		}
 	}
@@ -77,18 +81,39 @@ func (w *twin) openFor(sender *wire.SessionRow, m *wire.Message) wire.Code {
 	return wire.Code_OK
 }
 
-func (w *twin) isExpiring(r *wire.SessionRow) bool {
-	return r.ExpiresUs != 0 && slices.ContainsFunc(w.inbox(r.Id), func(m *wire.Message) bool { return m.ExpiresUs != 0 })
+func (w *twin) inboxMessage(session string, id uint64) *wire.Message {
+	for _, m := range w.inbox(session) {
+		if m.Id == id {
+			return m
+		}
+	}
+	return nil
 }
 
-func (w *twin) announceExpiry(r *wire.SessionRow) bool {
-	if w.isExpiring(r) {
-		return false
+func (w *twin) resolveDeadLetter(c *wire.ResolveDeadLetter) *wire.Result {
+	if c.Cause == 0 {
+		return code(wire.Code_BAD_REQUEST)
 	}
-	r.ExpiresUs = w.cluster.TimeUs + 60_000_000
+	i := slices.IndexFunc(w.deadLetters, func(m *wire.Message) bool { return m.Cause == c.Cause })
+	if i < 0 {
+		return &wire.Result{Duplicate: true}
+	}
+	if !c.Discard {
+		m := w.deadLetters[i]
+		if w.sessions[m.To] == nil {
+			return code(w.gone(m.To))
+		}
+		m.Id, m.Failure, m.FailureText = w.epoch(), wire.Code_OK, ""
+		w.messages = append(w.messages, m)
+	}
+	w.deadLetters = slices.Delete(w.deadLetters, i, i+1)
+	return &wire.Result{}
+}
+
+func (w *twin) announceExpiry(r *wire.SessionRow) {
 	id := w.epoch()
 	w.messages = append(w.messages, &wire.Message{Id: id, To: r.Id, ExpiresUs: r.ExpiresUs, Cause: xxhash.Sum64(w.cluster.ClusterId) + id})
-	return true
+	r.IsExpiring, r.ExpiresUs = true, 0
 }
 
 // removeMessage removes m, and returns it to its sender after its first failure.
@@ -107,5 +132,14 @@ func (w *twin) removeMessage(m *wire.Message, failure wire.Code, text string) {
 			Traceparent: m.Traceparent,
 			Cause:       m.Cause,
 		})
+	} else if failure != wire.Code_OK && m.From != "" && twinCharge(w.deadLetters) <= w.cluster.DiskBudget/16 {
+		w.deadLetters = append(w.deadLetters, m)
 	}
+}
+
+func twinCharge(messages []*wire.Message) (bytes uint64) {
+	for _, m := range messages {
+		bytes += uint64(len(m.Payload) + 1024)
+	}
+	return bytes
 }

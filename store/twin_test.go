@@ -21,6 +21,7 @@ import (
 // twin is a naive model of the store: plain maps of plain rows, with no indexes,
 // sharing or cached values. The property tests compare the store with it.
 type twin struct {
+	deadLetters []*wire.Message
 	cluster     twinCluster
 	index       uint64
 	wall        int64
@@ -128,9 +129,7 @@ func (w *twin) account() {
 		}
 		w.cluster.BytesUsed += r.Bytes
 	}
-	for _, m := range w.messages {
-		w.cluster.BytesUsed += uint64(len(m.Payload) + 1024)
-	}
+	w.cluster.BytesUsed += twinCharge(w.messages) + twinCharge(w.deadLetters)
 	for _, v := range w.records {
 		size := twinRecordBytes(&wire.Reply{Message: v.Message, Payload: v.Payload})
 		w.cluster.BytesUsed += size
@@ -294,6 +293,8 @@ func (w *twin) command(c *wire.Command) *wire.Result {
 		return w.setLimits(k.SetLimits)
 	case *wire.Command_RecordRefusal:
 		return w.recordRefusal(k.RecordRefusal)
+	case *wire.Command_ResolveDeadLetter:
+		return w.resolveDeadLetter(k.ResolveDeadLetter)
 	case *wire.Command_NoteAct:
 		return w.noteAct(k.NoteAct)
 	case *wire.Command_NoteRun:
@@ -555,6 +556,8 @@ func (w *twin) open(c *wire.OpenSession) *wire.Result {
 	switch {
 	case w.cluster.TimeUs > c.DeadlineUs:
 		return &wire.Result{Code: wire.Code_OPEN_TOO_LATE, TimeUs: w.cluster.TimeUs}
+	case w.sessions[c.Session].GetIsExpiring():
+		return code(wire.Code_RETRY)
 	case w.sessions[c.Session] != nil:
 		return refuse(wire.Code_SESSION_EXISTS)
 	case w.outcomeOf(c.GetKeys().GetCall()) != nil:
@@ -620,8 +623,8 @@ func (r *twinRow) attached(client []byte) *wire.Attachment {
 }
 
 func (w *twin) attach(r *wire.SessionRow, c *wire.Attach) *wire.Result {
-	if w.isExpiring(r) {
-		return code(wire.Code_SESSION_EXPIRED)
+	if r.IsExpiring {
+		return code(wire.Code_RETRY)
 	}
 	if c.Number == 0 {
 		return code(wire.Code_BAD_REQUEST)
@@ -714,7 +717,7 @@ func (w *twin) detach(r *wire.SessionRow, c *wire.Detach) *wire.Result {
 
 func twinInUse(r *wire.SessionRow) bool {
 	isWork := func(t *wire.Timer) bool { return !t.State.GetStream().GetParked() }
-	return len(r.Attachments)+len(r.Members) > 0 || slices.ContainsFunc(r.Timers, isWork) || r.Closing
+	return len(r.Attachments)+len(r.Members) > 0 || slices.ContainsFunc(r.Timers, isWork) || r.Closing || r.IsExpiring
 }
 
 // idle lets the TTL run unless the session is in use.
@@ -764,18 +767,15 @@ func (w *twin) write(r *wire.SessionRow, c *wire.Write) *wire.Result {
 			return &wire.Result{Code: wire.Code_RETRY, TimeUs: w.cluster.TimeUs}
 		}
 	} else if c.GetDelivery() != nil {
-		switch inbox := w.inbox(r.Id); {
-		case len(inbox) == 0 || inbox[0].Id > c.GetDelivery().Id:
+		switch inbox, m := w.inbox(r.Id), w.inboxMessage(r.Id, c.GetDelivery().Id); {
+		case m == nil:
 			return &wire.Result{Duplicate: true}
-		case inbox[0].Id < c.GetDelivery().Id:
+		case m != inbox[0] && (r.IsExpiring || m.From == inbox[0].From && (m.Failure == 0) == (inbox[0].Failure == 0)):
 			return code(wire.Code_SEQ_MISMATCH)
-		case inbox[0].ExpiresUs != 0 && inbox[0].ExpiresUs != r.ExpiresUs:
-			w.removeMessage(inbox[0], wire.Code_OK, "")
-			return &wire.Result{Duplicate: true}
 		}
 	} else if node != nil {
-		if w.isExpiring(r) {
-			return code(wire.Code_SESSION_EXPIRED)
+		if r.IsExpiring {
+			return code(wire.Code_RETRY)
 		}
 		if !w.valid(node.Caller) {
 			return code(wire.Code_CLIENT_GONE)
@@ -937,7 +937,7 @@ func (w *twin) checkSpace(r, before *wire.SessionRow, c *wire.Write, old twinClu
 		}
 		return wire.Code_OK
 	}
-	if c.GetDelivery() != nil && len(c.Timers) == 0 && w.inbox(r.Id)[0].ExpiresUs != 0 { // it may send what its end frees
+	if c.GetDelivery() != nil && !c.GetDelivery().Stays && !setsTimer(c) && r.IsExpiring { // it may send what its end frees
 		freed := uint64(2048+len(r.Id)+len(r.Identity)+len(r.Address)) + twinStoredBytes(before)
 		if over && !deletes && (used-w.cluster.BytesUsed > freed || !w.sendsLittle(c)) {
 			return wire.Code_BUDGET_EXCEEDED
@@ -976,7 +976,7 @@ func (w *twin) changeMembers(r *wire.SessionRow, c *wire.Write) {
 	r.Closing = r.Closing || c.Close
 	if twinInUse(r) || r.ExpiresUs == 0 {
 		w.idle(r, 0)
-	} else if c.GetNode() == nil && !c.GetHook().GetUpgrade() && !c.GetHook().GetUpkeep() && !w.isExpiring(r) {
+	} else if c.GetNode() == nil && !c.GetHook().GetUpgrade() && !c.GetHook().GetUpkeep() {
 		r.ExpiresUs = max(r.ExpiresUs, w.cluster.TimeUs+r.TtlUs)
 	}
 }
@@ -1115,7 +1115,13 @@ func (w *twin) expire(c *wire.Expire) *wire.Result {
 				res.Code, res.TimeUs = wire.Code_OK, r.ExpiresUs
 				return res
 			}
-			if c.Announce && w.announceExpiry(r) {
+			if c.Announce && len(w.inbox(r.Id)) > 0 {
+				w.idle(r, 0)
+				res.Code, res.TimeUs = wire.Code_OK, r.ExpiresUs
+				return res
+			}
+			if c.Announce {
+				w.announceExpiry(r)
 				res.Code = wire.Code_OK
 				return res
 			}

@@ -147,6 +147,7 @@ func applyRemoveWorker(tx *state.Tx, c *wire.RemoveWorker, res *wire.Result) {
 	default:
 		endDrainOf(tx, old, "the worker left")
 		state.Workers.Delete(tx, old)
+		passOnExpiryApps(tx, old)
 		tx.Emit(state.Event{Kind: state.EventWorker, Worker: old.Id})
 	}
 }
@@ -194,6 +195,17 @@ func applyReportApps(tx *state.Tx, c *wire.ReportApps, res *wire.Result) {
 	default:
 		apps, expiry := state.AppsAfter(c, old)
 		updateWorker(tx, old, func(w *wire.WorkerRow) { w.Apps, w.FormerApps, w.ExpiryApps = apps, formerApps(old, apps), expiry })
+	}
+}
+
+// passOnExpiryApps lets the remaining workers remember the expiry hooks of a removed one. Otherwise sessions would expire
+// without their hooks between a restore and the first connection of their app.
+func passOnExpiryApps(tx *state.Tx, removed *wire.WorkerRow) {
+	for _, heir := range tx.Workers() {
+		unknown := slices.DeleteFunc(slices.Clone(removed.GetExpiryApps()), heir.HadApp)
+		if len(unknown) > 0 {
+			updateWorker(tx, heir, func(w *wire.WorkerRow) { w.ExpiryApps = wire.ReducePrefixes(append(unknown, w.ExpiryApps...)) })
+		}
 	}
 }
 

@@ -330,6 +330,7 @@ func (a *activation) applyWrite(w *wire.Write, res *wire.Result) {
 	a.isNew = a.isNew && !w.GetHook().GetCreate()
 	a.attributes = a.attributes.After(w)
 	a.expulsions = a.expulsions.After(w.GetExpel())
+	a.noteExpelled(w.GetExpel())
 	a.records.add(w, res.GetPosition())
 	if from := w.GetNode(); from != nil {
 		client := state.NodeWindowName(from.GetCaller())

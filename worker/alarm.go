@@ -18,14 +18,6 @@ import (
 // An active session wakes up for its first timer. A session without clients
 // is activated shortly before its timer is due; see work_wakeup.go.
 
-// timerPolicy is the retry policy for alarms and tasks. If a Write exceeds a budget or a quota, the handler runs again
-// until there is space, however long that takes. Any other refusal, such as a receiver's full inbox, counts as a
-// failure of the handler.
-var timerPolicy = policy{
-	noSpaceCodes: []wire.Code{wire.Code_BUDGET_EXCEEDED, wire.Code_QUOTA_EXCEEDED}, spaceWait: math.MaxInt64,
-	recordsRefusal: true, pauseMin: workRetry, pauseMax: workRetryMax,
-}
-
 // timerLane is the key under which the retries of one timer back off, without delaying other timers. It includes the
 // log position at which the timer was set, so a timer that is set again starts without a backoff.
 type timerLane struct {
@@ -42,7 +34,7 @@ func laneOfTimer(t *wire.Timer) timerLane {
 // pause follows a run, so her alarms elsewhere cannot delay her only alarm here, such as the end of an auction.
 type userAlarmsLane wire.CallerKey
 
-// timerSource is the workSource for alarms and tasks. It offers one timer at a time: the most overdue one that is not
+// timerSource is the workSource for alarms, tasks and retries. It offers one timer at a time: the most overdue one that is not
 // waiting for a retry.
 type timerSource struct{}
 
@@ -68,12 +60,34 @@ func (src timerSource) offer(b *batch) {
 	if !t.GetId().IsTask() && !t.GetId().IsStream() && !b.takeTurn(t.Caller()) {
 		return
 	}
-	state := handler.CloneState(t)
-	b.add(&request{
-		work: &alarmRun{alarm: t, state: state}, lane: laneOfTimer(t), policy: &timerPolicy, dueUS: t.GetDueUs(),
-		origin: handler.FromAlarm, method: t.GetId().GetName(), seq: state.GetCause(), causedBy: t.Caller(),
-		again: t.GetDueUs() < b.act.since, old: !t.GetId().IsStream() && b.act.guard.precedesTime(t.GetDueUs(), b.act.since),
-	})
+	r := b.newTimerRequest(t)
+	if r == nil { // the local replica lags
+		b.s.pauseFor(laneOfTimer(t), workRetry)
+		b.s.wakeAfter(workRetry)
+		return
+	}
+	r.lane, r.policy, r.isListed = laneOfTimer(t), &workPolicy, t.KeepsFailure()
+	r.again = t.GetDueUs() < b.act.since
+	r.old = !t.GetId().IsStream() && b.act.guard.precedesTime(t.GetDueUs(), b.act.since)
+	if t.GetId().IsRetry() {
+		r.outcome = cmp.Or(t.GetState().GetFailure(), r.outcome) // of a discard
+	}
+	b.add(r)
+}
+
+// newTimerRequest returns the request for the work of a due timer, or nil if that cannot be read yet. s.mu is held.
+func (b *batch) newTimerRequest(t *wire.Timer) *request {
+	switch id := t.GetId(); {
+	case !id.IsRetry():
+		return &request{
+			work: &alarmRun{alarm: t, state: handler.CloneState(t)}, dueUS: t.GetDueUs(),
+			origin: handler.FromAlarm, method: id.GetName(), seq: t.GetState().GetCause(), causedBy: t.Caller(),
+		}
+	case id.GetName() == wire.RetryOfLeave:
+		i, _ := b.act.findMember(id.GetKey())
+		return b.s.newHookRequest(b.act.members[i], b.s.w.app.AppHooks(b.s.id))
+	}
+	return b.s.newRedelivery(t.GetId())
 }
 
 // findDueTimer returns the most overdue timer that may run now, or nil. It also returns the time until the next timer
@@ -84,10 +98,10 @@ func (s *session) findDueTimer() (due *wire.Timer, next time.Duration) {
 	for _, t := range s.act.timers {
 		switch in := time.Duration(int64(t.GetDueUs()-at)) * time.Microsecond; {
 		case waiting.haveTask(s.act, t):
-		case !hasHandler(t), s.act.closing && !t.GetId().IsStream(), !s.w.canRunAlarm(t) && !s.w.lacksHandler(t):
+		case !hasHandler(t), s.act.closing && !t.GetId().IsStream():
 		case in > 0 && !s.w.hasLostRunner(t):
 			next = min(in, cmp.Or(next, in))
-		case s.awaitsHandler(t):
+		case t.GetState().GetFailures() > 0 && !s.isReady(failedWorkLane{}):
 		case len(s.retries) > 0 && !t.GetId().IsTask() && !t.GetId().IsStream() && !s.isReady(userAlarmsLane(t.Caller())):
 		case (due == nil || t.GetDueUs() < due.GetDueUs()) && s.isReady(laneOfTimer(t)):
 			due = t
@@ -121,18 +135,27 @@ func (s *session) otherWorkUS() uint64 {
 	return s.nextTimerUS()
 }
 
-// canRunAlarm reports whether this node's application has the handler of an alarm or task. Otherwise
-// the work of an app waits for a node that has apps; for other work, see work_missing.go.
-func (w *Worker) canRunAlarm(a *wire.Timer) bool {
-	switch id := a.GetId(); {
+var errNoApps = wire.Errorf(wire.Code_NO_APP, "the session's owner serves no apps")
+
+// checkHandler returns UNKNOWN_METHOD if this node's build lacks the handler of a timer, as after a rollback, and errNoApps if
+// the timer needs an app that cannot connect here.
+func (w *Worker) checkHandler(id *wire.TimerID) error {
+	exists := true
+	switch {
+	case id.BelongsToApp() && !w.app.Hooks().Apps:
+		return errNoApps
 	case id.BelongsToApp():
-		return w.app.Hooks().Apps
 	case id.IsStream():
-		return w.app.Method(id.GetName()).Kind == handler.MethodStream
+		exists = w.app.Method(id.GetName()).Kind == handler.MethodStream
 	case id.IsTask():
-		return w.cfg.Tasks != nil && w.cfg.Tasks.Policy("", id.GetName()) != nil
+		exists = w.cfg.Tasks != nil && w.cfg.Tasks.HasTask(id.GetName())
+	case id.IsWork():
+		exists = w.app.Hooks().Alarm
 	}
-	return w.app.Hooks().Alarm && a.GetId().GetKind() == wire.TimerKind_TIMER_KIND_ALARM
+	if !exists {
+		return wire.Errorf(wire.Code_UNKNOWN_METHOD, "the node's build has no handler for it")
+	}
+	return nil
 }
 
 func microseconds(d time.Duration) uint64 { return uint64(max(d, 0).Microseconds()) }

@@ -9,17 +9,8 @@ import (
 	"github.com/baton-cluster/baton/worker/handler"
 )
 
-const (
-	// AlarmAttempts is how often a failing alarm runs before it is reported to the failure hook.
-	AlarmAttempts = 6
-	// alarmBackoff is the delay after an alarm's first failure.
-	alarmBackoff = time.Second
-	// guestPauseMax bounds how long a user's rate delays her alarm in another's session, where others may depend on it.
-	guestPauseMax = 5 * time.Second
-	// failureBytesMax bounds the error text that is stored for a failed alarm or message. The text thus fits into the
-	// part of a timer's state that no quota counts (state.TimerStateFreeBytes).
-	failureBytesMax = 256
-)
+// guestPauseMax bounds how long a user's rate delays her alarm in another's session, where others may depend on it.
+const guestPauseMax = 5 * time.Second
 
 // alarmRun is one run of an alarm, or one step of a task. It implements work.
 type alarmRun struct {
@@ -32,16 +23,15 @@ type alarmRun struct {
 }
 
 func (run *alarmRun) run(b *batch, r *request) (w *wire.Write, err error) {
-	isOpenTask := run.alarm.GetId().IsTask() && run.state.GetResult() == nil
-	switch lacksHandler := b.s.w.lacksHandler(run.alarm); {
+	switch missing := b.s.w.checkHandler(run.alarm.GetId()); {
 	case spansRestore(run.alarm):
 		w, err = run.correctWait(b.s.w)
-	case lacksHandler && isOpenTask:
-		w = run.holdForCode(b.s)
-	case lacksHandler:
-		w, err = run.keepForCode(b, r)
-	case isOpenTask:
-		w, err = run.advanceTask(b, r.refusal)
+	case r.refusal != nil:
+		w = &wire.Write{Timers: []*wire.TimerChange{run.planRetry(b.s, r, r.refusal)}}
+	case missing != nil:
+		w, err = run.awaitHandler(b.s, r, missing)
+	case run.alarm.GetId().IsTask() && run.state.GetResult() == nil:
+		w, err = run.advanceTask(b, r)
 	default:
 		w, err = run.runHandler(b, r)
 	}
@@ -60,11 +50,26 @@ func (run *alarmRun) finish(b *batch, r *request, res *wire.Result, err error) {
 	}
 }
 
+// awaitHandler returns the Write that counts missing code as a failure. For any other reason it returns a handler.NotRunError.
+func (run *alarmRun) awaitHandler(s *session, r *request, why error) (*wire.Write, error) {
+	if wire.CodeOf(why) != wire.Code_UNKNOWN_METHOD {
+		return nil, handler.NotRunError{Err: why}
+	}
+	return &wire.Write{Timers: []*wire.TimerChange{run.planRetry(s, r, handler.ErrorReply(why))}}, nil
+}
+
 // runHandler runs the alarm's handler, the task's result handler, or the failure hook of either.
 func (run *alarmRun) runHandler(b *batch, r *request) (*wire.Write, error) {
 	id := run.alarm.GetId()
+	if run.state.GetFailure() == nil && b.s.w.hasGivenUpUnnoticed(b.s.id, run.alarm) {
+		run.state.Failure = clipFailure(run.state.GetResult())
+	}
 	client := r.aimAtAlarm(run.alarm, run.state, run.state.GetFailure())
-	if r.origin == handler.FromAlarmFailure && !b.s.w.hasFailureHook(id) {
+	switch {
+	case id.GetKind() == wire.TimerKind_TIMER_KIND_RETURNED:
+		b.s.aimAtMessage(r, keptMessage(run.alarm))
+		client = r.messageClient()
+	case r.origin == handler.FromAlarmFailure && !id.BelongsToApp() && !b.s.w.app.Hooks().AlarmFailure:
 		r.outcome = handler.ErrorReply(handler.ErrNoFailureHook)
 	}
 	b.over.RemoveTimer(run.alarm) // a result handler may start its task again
@@ -84,7 +89,7 @@ func (run *alarmRun) runHandler(b *batch, r *request) (*wire.Write, error) {
 		}
 	}
 	// The next run comes first, so that the handler can cancel or replace it.
-	if next := run.scheduleNext(b.s, r, w.GetReply()); next != nil {
+	if next := run.scheduleNext(b, r, w.GetReply()); next != nil {
 		w.Timers = slices.Insert(w.Timers, 0, next)
 	}
 	return w, nil
@@ -114,64 +119,78 @@ func (r *request) aimAtAlarm(a *wire.Timer, state *wire.TimerState, failure *wir
 	return "alarm " + id.Label()
 }
 
-// scheduleNext decides what follows a run of an alarm, and returns the change that sets the timer again: for a retry,
-// to run the failure hook, for the next period, or to keep an unhandled failure for an operator. It returns nil if the
-// alarm is finished.
-func (run *alarmRun) scheduleNext(s *session, r *request, reply *wire.Reply) *wire.TimerChange {
-	w, state, id := s.w, run.state, run.alarm.GetId()
-	log := func(outcome Outcome, text string) {
-		w.cfg.Logger.Log(
-			w.ctx,
-			outcome.logLevel(),
-			text,
-			"session", s.id,
-			"alarm", id.Label(),
-			"attempt", state.GetFailures(),
-			"code", reply.GetCode().Label(),
-			"err", reply.GetMessage(),
-		)
-		run.committed = func(*wire.Result) { w.counters.add(outcome) }
-	}
-	state.ScheduledUs = cmp.Or(state.GetScheduledUs(), run.alarm.GetDueUs())
-	every := state.GetEveryUs()
+// scheduleNext returns the change that sets the timer again after a run: for a retry, for the failure hook, or for the next
+// period. It returns nil if the timer is finished.
+func (run *alarmRun) scheduleNext(b *batch, r *request, reply *wire.Reply) *wire.TimerChange {
+	s, state, id := b.s, run.state, run.alarm.GetId()
+	isOK, isHook := reply.GetCode() == wire.Code_OK, r.origin == handler.FromAlarmFailure
 	switch {
-	case r.origin == handler.FromAlarmFailure && reply.GetCode() != wire.Code_OK:
-		if !isMissingHook(reply) {
-			log(HookFailed, "the failure hook of an alarm failed")
-		}
-		w.keepFailure(s.id, id.Label(), state)
-		if every == 0 {
-			return setAlarmAgain(id, state, keptUS)
-		}
-	case r.origin == handler.FromAlarmFailure:
-	case reply.GetCode() == wire.Code_OK && id.IsStream():
-		run.committed = func(*wire.Result) { w.counters.add(closeOutcomes[state.GetStream().GetEnd().GetReason()]) }
-	case reply.GetCode() == wire.Code_OK:
-		run.committed = func(*wire.Result) { w.counters.add(AlarmOK) }
-	case state.GetFailures()+1 < AlarmAttempts && !r.permanent && !r.unreadable:
-		state.Failures++
-		log(AlarmRetried, "an alarm failed and will be retried")
-		after := microseconds(handler.Backoff(alarmBackoff, state.GetFailures(), s.id))
-		return setAlarmAgain(id, state, min(after, cmp.Or(every, after)))
-	default:
-		state.Failures++
-		log(AlarmFailed, "an alarm failed and will not be retried")
-		state.Failure = &wire.Reply{Code: reply.GetCode(), Message: wire.Clip(reply.GetMessage(), failureBytesMax)}
-		if r.unreadable { // the failure hook could not read the result either
-			w.keepFailure(s.id, id.Label(), state)
-			return setAlarmAgain(id, state, keptUS)
-		}
-		return setAlarmAgain(id, state, 0)
+	case !r.hasEnded(reply):
+		return run.planRetry(s, r, reply)
+	case isOK && isHook:
+	case isOK && id.IsStream():
+		run.count(s, closeOutcomes[state.GetStream().GetEnd().GetReason()])
+	case isOK:
+		run.count(s, AlarmOK)
+	case id.GetKind() == wire.TimerKind_TIMER_KIND_RETURNED:
+		return s.planHold(id, state, reply)
+	case !isHook:
+		return run.planFailureHook(s, reply)
+	case s.w.hasGivenUpUnnoticed(s.id, run.alarm), b.state.feedsStream(run.alarm): // or nobody would learn of the end
+		failure := state.Failure
+		state.Failure = nil
+		return s.planHold(id, state, failure)
 	}
-	if id.IsStream() {
-		return handler.AfterCloseHook(run.alarm)
+	return s.w.planEnd(run.alarm)
+}
+
+func (run *alarmRun) planRetry(s *session, r *request, failure *wire.Reply) *wire.TimerChange {
+	if run.isLastRunOfDone(s) && !slices.Contains([]wire.Code{wire.Code_BUDGET_EXCEEDED, wire.Code_QUOTA_EXCEEDED}, failure.GetCode()) {
+		return run.planFailureHook(s, failure)
 	}
-	if every == 0 {
+	run.count(s, AlarmRetried)
+	if run.state.GetFailure() != nil {
+		run.count(s, HookFailed)
+	}
+	if run.state.GetEveryUs() != 0 {
+		run.state.ScheduledUs = cmp.Or(run.state.GetScheduledUs(), run.alarm.GetDueUs())
+	}
+	return s.planRetry(r, run.alarm.GetId(), run.state, failure)
+}
+
+// isLastRunOfDone reports whether the run is of a result handler that has no attempt left.
+func (run *alarmRun) isLastRunOfDone(s *session) bool {
+	if run.state.GetResult() == nil || run.state.GetFailure() != nil || s.w.cfg.Tasks == nil {
+		return false
+	}
+	limits, _ := s.w.cfg.Tasks.Policy(s.id, run.alarm.GetId().GetName())
+	return limits.DoneAttempts != 0 && run.state.GetFailures()+1 >= limits.DoneAttempts
+}
+
+// planFailureHook returns the change that ends the timer's work without success, and makes the failure hook due.
+func (run *alarmRun) planFailureHook(s *session, failure *wire.Reply) *wire.TimerChange {
+	s.w.cfg.Logger.Warn("work failed and will not be retried", s.describeFailure(run.alarm.GetId(), failure)...)
+	run.count(s, AlarmFailed)
+	run.state.ScheduledUs = cmp.Or(run.state.GetScheduledUs(), run.alarm.GetDueUs())
+	run.state.Failure, run.state.Failures = clipFailure(failure), 0
+	return setAlarmAgain(run.alarm.GetId(), run.state, 0)
+}
+
+// count sets the outcome that is counted when the run's Write has taken effect.
+func (run *alarmRun) count(s *session, outcome Outcome) {
+	run.committed = func(*wire.Result) { s.w.counters.add(outcome) }
+}
+
+// planEnd returns the change of a timer whose work has ended, or nil if nothing is left of the timer.
+func (w *Worker) planEnd(t *wire.Timer) *wire.TimerChange {
+	if t.GetId().IsStream() {
+		return handler.AfterCloseHook(t)
+	}
+	if t.GetState().GetEveryUs() == 0 {
 		return nil
 	}
-	nextState, dueUS := state.NextOccurrence(state.GetScheduledUs(), w.cfg.LogTime())
-	next := setAlarmAgain(id, nextState, 0)
-	next.DueUs = dueUS
+	next := setAlarmAgain(t.GetId(), nil, 0)
+	next.State, next.DueUs = t.GetState().NextOccurrence(cmp.Or(t.GetState().GetScheduledUs(), t.GetDueUs()), w.cfg.LogTime())
 	return next
 }
 

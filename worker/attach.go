@@ -311,7 +311,11 @@ func (w *Worker) detachClient(att *attachment, id string) {
 		r.caller.abandon(errGaveUp)
 	}
 	if q := s.queueOf(att); q != nil && !att.listens && !q.leaving && s.act != nil {
-		s.act.awaitReturn(handler.MemberOfTab(att.authenticatedTab()), w.cfg.Clock.Now()+att.reconnectGrace())
+		grace := ReturnGrace
+		if att.isExpelled {
+			grace = att.reconnectGrace()
+		}
+		s.act.awaitReturn(handler.MemberOfTab(att.authenticatedTab()), w.cfg.Clock.Now()+grace)
 	}
 	if !s.keepAttachment(att) {
 		s.enqueueOp(detachOp(att, false))
@@ -324,6 +328,7 @@ func (w *Worker) detachClient(att *attachment, id string) {
 // expelClient ends a client's stream with an error, and queues its Detach. If the error is not retryable, the client's
 // presence ends too. s.mu is held.
 func (s *session) expelClient(att *attachment, why *wire.Error) {
+	att.isExpelled = true
 	if !why.Code.Retryable() {
 		if q := s.queueOf(att); q != nil {
 			q.leaving = true

@@ -11,8 +11,7 @@ import (
 // clients first. The handler's Write marks the session as closing, and closes its streams. The session's owner, or its next
 // owner, then runs the close hooks of the streams, and proposes Close.
 //
-// A close hook that fails is retried, and then kept as failed work. Until an operator retries or discards it, the session
-// stays, but refuses all clients.
+// A close hook that fails is retried like all work. Meanwhile the session stays, but refuses all clients.
 
 var errDestroyed = wire.Errorf(wire.Code_SESSION_CLOSED, "the application has closed the session")
 

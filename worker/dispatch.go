@@ -33,8 +33,7 @@ func (w *Worker) mayCrashNode(r *request) bool {
 	switch r.origin {
 	case handler.FromClient, handler.FromNode, handler.FromMessage:
 		m := w.app.Method(r.method)
-		isLocalHandler := m.Kind != 0 && !m.Remote && !m.Builtin && !m.Quick
-		return isLocalHandler || r.method == wire.ResolveMethod
+		return m.Kind != 0 && !m.Remote && !m.Builtin && !m.Quick
 	case handler.FromAlarm, handler.FromAlarmFailure, handler.FromTaskResult:
 		return r.event != nil && !r.event.timer.BelongsToApp() // a timer gets its event only when it runs
 	}

@@ -170,8 +170,8 @@ func (b *batch) runHandlers() {
 			return
 		}
 		b.addWrite(r, w)
-		if len(w.GetExpel()) > 0 {
-			return // a later request may be of that user
+		if len(w.GetExpel()) > 0 || w.GetDelivery().GetStays() {
+			return // a later request may be of that user, or of that sender
 		}
 	}
 }

@@ -219,7 +219,7 @@ func (f *followedQuery) runHandler(rd *read) *wire.FollowedReply {
 		reply.Message = concealedText
 	}
 	reply.Hash = hashReply(reply)
-	reply.Last = reply.Code == wire.Code_APP_CRASHED || r.permanent // another run might crash a process again
+	reply.Last = reply.Code == wire.Code_APP_CRASHED || r.crashes // another run might crash a process again
 	return reply
 }
 

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"cmp"
 	"context"
-	"errors"
 	"time"
 
 	"github.com/baton-cluster/baton/internal/wire"
@@ -87,6 +86,12 @@ func (b *batch) invokeHandler(r *request, client, identity string) (w *wire.Writ
 		w = r.failWith(errDestroyed)
 	case b.awaitsJoin(r):
 		err = handler.ErrAwaitsJoin
+	case r.policy == &workPolicy:
+		began := run.w.cfg.Clock.Now()
+		w, err = run.runGuardedHandler()
+		if took := run.w.cfg.Clock.Now() - began; took >= slowFailure && err == nil && !r.hasEnded(w.GetReply()) {
+			r.wasted = took
+		}
 	default:
 		w, err = run.runGuardedHandler()
 	}
@@ -123,11 +128,8 @@ func (run *handlerRun) runHandler() (*wire.Write, error) {
 		if _, notRun := err.(handler.NotRunError); notRun || err == errNotServed {
 			return nil, err
 		}
-		r.unreadable = errors.As(err, new(handler.UnreadableError))
-		if r.unreadable && run.w.awaitsReadingBuild(run.fence.Session, r) {
-			return nil, errAwaitsBuild
-		}
-		r.permanent = errors.As(err, new(handler.PermanentError))
+		r.isDecided = handler.IsDecision(err) || wire.CodeOf(err) == wire.Code_WAIT_ENDED
+		r.crashes = wire.CodeOf(err) == wire.Code_APP_CRASHED
 		return r.failWith(err), nil
 	}
 	w, err := tx.Keep()

@@ -47,10 +47,16 @@ func (b *batch) checkOverQuota(r *request, now time.Duration) error {
 	switch until, ok := b.overQuota[userWork{b.userOf(r), r.origin}]; {
 	case !ok || until <= now:
 		return nil
-	case slices.Contains(r.policy.noSpaceCodes, wire.Code_QUOTA_EXCEEDED):
+	case r.waitsForQuota():
 		return handler.NotRunError{Err: errOverQuota}
 	}
 	return errOverQuota
+}
+
+// waitsForQuota reports whether a request runs again after a quota has refused it. A message returns instead.
+func (r *request) waitsForQuota() bool {
+	isWork := r.policy == &workPolicy && r.origin != handler.FromMessage
+	return isWork || slices.Contains(r.policy.noSpaceCodes, wire.Code_QUOTA_EXCEEDED)
 }
 
 // noteOverQuota records that the log has refused a request, and starts a pause if that has cost an app its memory. s.mu is held.
@@ -59,7 +65,7 @@ func (b *batch) noteOverQuota(r *request, code wire.Code) {
 		return
 	}
 	user := b.userOf(r)
-	if r.report != nil || r.method == wire.RoomCallMethod || slices.Contains(r.policy.noSpaceCodes, code) {
+	if r.report != nil || r.method == wire.RoomCallMethod || r.waitsForQuota() {
 		b.noteQuotaWait(user)
 	}
 	if r.usesMemory && !user.IsZero() {
@@ -86,7 +92,7 @@ func (b *batch) noteQuotaWait(user wire.CallerKey) {
 	b.s.w.quotaWait.Store(&quotaWait{text, b.s.w.cfg.Clock.Now()})
 }
 
-// QuotaWait describes an alarm, a task or a hook that a quota has refused within the last pause between retries. It returns
+// QuotaWait describes an alarm, a task or a hook that a quota has refused within the last minute. It returns
 // "" if there is none.
 func (w *Worker) QuotaWait() string {
 	if wait := w.quotaWait.Load(); wait != nil && w.cfg.Clock.Now()-wait.at <= workRetryMax+workRetry {

@@ -5,6 +5,8 @@ import (
 	"slices"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/store/state"
 	"github.com/baton-cluster/baton/worker/handler"
@@ -15,18 +17,17 @@ import (
 // member, whatever crashes. An earlier commit marks the hook as pending, so that all runs of the hook have one cause.
 // A session with members is activated by every new owner, and does not expire before their leave hooks have run.
 //
-// A join hook that fails refuses its member; see member_join.go.
+// A join hook that fails refuses its member; see member_join.go. A leave hook that fails is retried until its member returns.
 //
-// An app's hooks are known only while it is connected. While it is away the record stays as it is, and when it returns, or a
+// An app's hooks are known only while it is connected. While it is away nobody joins and leaves stay pending. When it returns, or a
 // deploy adds or drops the hooks, the owner compares again.
 
 const (
-	// ReturnGrace is how long a member has to attach to a session's new owner before it counts as having left.
+	// ReturnGrace is how long a member has to attach again, after a reload or at a new owner, before it counts as having left.
 	ReturnGrace = 15 * time.Second
-	// ReconnectGrace is how long a member has to return after it has lost its connection, as a page does when it changes its node.
+	// ReconnectGrace is how long a client keeps its presence after it has lost its connection, as when it changes its node.
 	ReconnectGrace = 3 * time.Second
-	// RenewalGrace is how long a member has to reconnect after its credentials have expired, before it counts as having
-	// left. It is longer than ReconnectGrace, because the client must first get new credentials.
+	// RenewalGrace is the same for a client whose credentials have expired, and that must first get new ones.
 	RenewalGrace = 15 * time.Second
 	// appAwayPoll is how often a session with members checks again whether to run join and leave hooks, while the app
 	// that has those hooks is disconnected.
@@ -36,8 +37,7 @@ const (
 	savePoll = 10 * time.Millisecond
 )
 
-// reconnectGrace returns how long a client whose stream has ended keeps its presence and its membership. The session's
-// mutex is held.
+// reconnectGrace returns how long a client whose stream has ended keeps its presence. The session's mutex is held.
 func (att *attachment) reconnectGrace() time.Duration {
 	if att.hasExpired {
 		return RenewalGrace
@@ -61,6 +61,8 @@ type presence struct {
 	callers map[handler.Member]time.Duration
 	// isHeldByStream is set if some member stays only because it has an open stream.
 	isHeldByStream bool
+	// expelled holds the members that a handler has expelled, until their leave is pending.
+	expelled map[string]bool
 }
 
 // invalidate notes that a client has attached or detached, so that the actor checks whether a join or leave hook is
@@ -95,13 +97,29 @@ func (a *activation) awaitReturn(m handler.Member, until time.Duration) {
 	}
 }
 
+// noteExpelled stops waiting for the return of the given users. The session's mutex is held.
+func (a *activation) noteExpelled(users []string) {
+	p := &a.presence
+	for _, user := range users {
+		m := handler.MemberOfTab(wire.Tab{Identity: user})
+		if _, isRecorded := a.findMember(m.ID); !isRecorded {
+			continue
+		}
+		if p.expelled == nil {
+			p.expelled = map[string]bool{}
+		}
+		p.expelled[m.ID], p.changed = true, true
+		delete(p.missing, m)
+	}
+}
+
 // presenceSource is the workSource for join and leave hooks. It compares the attached clients with the members that the
 // session has recorded. It first offers a Write that marks the due hooks as pending, and then the hooks one by one.
 type presenceSource struct{}
 
-// presenceLane is the key under which join and leave hooks back off after a failure. Each leave hook that may wait for
-// free space has its own key, so that it delays no other hook.
-type presenceLane struct{ absentMember string }
+// presenceLane is the key under which join and leave hooks back off after a failure. Each leave hook has
+// its own key, so that it delays no other hook.
+type presenceLane struct{ leavingMember string }
 
 func (presenceSource) hasWork(s *session) bool {
 	p := &s.act.presence
@@ -131,40 +149,43 @@ func (src presenceSource) offer(b *batch) {
 	if !p.changed {
 		return
 	}
-	if apps.Away { // the app's return changes the version, but the end of its token does not
-		if p.changed = len(b.act.members)+len(attached) > 0; p.changed {
-			s.wakeAfter(appAwayPoll)
-		}
-		return
-	}
-	paused := false
-	for _, joining := range [...]bool{false, true} {
-		for _, m := range b.act.members {
-			if m.Cause == 0 || m.Joining != joining {
-				continue
-			}
-			// Nothing waits while its member is attached, because the member's calls must follow the join.
-			var l presenceLane
-			if !joining && !slices.Contains(attached, handler.MemberOf(m)) {
-				l.absentMember = m.Id
-			}
-			if !joining && s.isSavingMemory() {
-				s.wakeAfter(savePoll)
-			} else if s.isReady(l) {
-				b.add(s.newHookRequest(m, l, apps))
-				return
-			}
-			paused = true
-		}
-	}
-	changes := p.markPendingHooks(&b.act.committed, s.withJoiningCallers(attached))
-	p.changed = paused || len(changes) > 0
+	changes := p.markPendingHooks(&b.act.committed, s.withJoiningCallers(attached), !apps.Away, apps.Leave || s.w.app.Hooks().Leave)
 	if len(changes) > 0 {
-		b.add(&request{
+		isAdded := b.add(&request{
 			work: memberChanges(changes), lane: presenceLane{}, policy: &joinPolicy,
 			origin: handler.FromJoin, method: "members", seq: b.act.change, outcome: &wire.Reply{}, event: &event{},
 		})
+		if !isAdded { // a leave may make the space that the changes need
+			b.offerPendingHook(apps)
+		}
+		return
 	}
+	p.changed = b.offerPendingHook(apps)
+	if apps.Away && len(b.act.members)+len(attached) > 0 { // the app's return changes the version, but the end of its token does not
+		p.changed = true
+		s.wakeAfter(appAwayPoll)
+	}
+}
+
+// offerPendingHook offers the first join or leave hook that can run, leaves first. It reports whether any hook is pending that
+// has no retry timer. s.mu is held.
+func (b *batch) offerPendingHook(apps handler.AppHooks) (isPending bool) {
+	for _, joining := range [...]bool{false, true} {
+		for _, m := range b.act.members {
+			if m.Cause == 0 || m.Joining != joining || b.act.Timer(wire.RetryTimer(wire.RetryOfLeave, m.Id)) != nil {
+				continue
+			}
+			isPending = true
+			switch {
+			case joining && apps.Away:
+			case !joining && b.s.isSavingMemory():
+				b.s.wakeAfter(savePoll)
+			case b.add(b.s.newHookRequest(m, apps)):
+				return true
+			}
+		}
+	}
+	return isPending
 }
 
 // updateMissingMembers stops waiting for the members without a connection that have got one, or whose time is
@@ -195,15 +216,32 @@ func (s *session) updateMissingMembers(attached []handler.Member) {
 
 // markPendingHooks compares a session's recorded members with its attached members, and returns the changes that mark a
 // join or leave hook as pending for each difference. Each change has a random number from which the hook's idempotency
-// key derives. A member stays without an attachment while it is awaited, or has an open stream.
-func (p *presence) markPendingHooks(recorded *committed, attached []handler.Member) (changes []*wire.MemberChange) {
+// key derives. A member stays without an attachment while it is awaited, or has an open stream. A member's return
+// cancels its pending leave, unless it was expelled: then the join hook must decide anew.
+func (p *presence) markPendingHooks(
+	recorded *committed,
+	attached []handler.Member,
+	mayJoin, hasLeaveHook bool,
+) (changes []*wire.MemberChange) {
 	mark := func(m handler.Member, joining bool) {
 		member := &wire.Member{Id: m.ID, Identity: m.Identity, Cause: handler.NewCause(), Joining: joining}
+		if !joining {
+			member.WasExpelled, member.NeedsHook = p.expelled[m.ID], hasLeaveHook
+		}
 		changes = append(changes, &wire.MemberChange{Member: member})
 	}
 	p.isHeldByStream = false
 	for _, e := range recorded.members {
 		switch m := handler.MemberOf(e); {
+		case e.WasExpelled:
+			delete(p.expelled, m.ID)
+		case e.Joining:
+		case e.Cause != 0 && p.expelled[m.ID]:
+			expelled := proto.CloneOf(e)
+			expelled.WasExpelled = true
+			changes = append(changes, &wire.MemberChange{Member: expelled})
+		case e.Cause != 0 && slices.Contains(attached, m):
+			changes = append(changes, &wire.MemberChange{Member: &wire.Member{Id: m.ID, Identity: m.Identity}})
 		case e.Cause != 0:
 		case slices.Contains(attached, m) || p.missing[m] != 0 || p.callers[m] != 0:
 		case recorded.hasOpenStream(m):
@@ -213,7 +251,7 @@ func (p *presence) markPendingHooks(recorded *committed, attached []handler.Memb
 		}
 	}
 	for _, m := range attached {
-		if _, found := recorded.findMember(m.ID); !found {
+		if _, found := recorded.findMember(m.ID); !found && mayJoin {
 			mark(m, true)
 		}
 	}
@@ -229,17 +267,24 @@ func (c *committed) hasOpenStream(m handler.Member) bool {
 }
 
 // newHookRequest returns the request that runs a member's pending join or leave hook.
-func (s *session) newHookRequest(m *wire.Member, l presenceLane, apps handler.AppHooks) *request {
+func (s *session) newHookRequest(m *wire.Member, apps handler.AppHooks) *request {
 	r := &request{
-		work: memberChanges{{Member: &wire.Member{Id: m.Id, Identity: m.Identity}, Delete: !m.Joining}}, lane: l, policy: &joinPolicy,
-		origin: handler.FromJoin, method: "OnJoin", seq: m.Cause, event: &event{member: handler.MemberOf(m)},
-		again: m.Set < s.act.first, old: s.act.guard.precedesIndex(m.Set >> state.PositionBits), causedBy: wire.UserKey(m.Identity),
+		work: memberChanges{
+			{Member: &wire.Member{Id: m.Id, Identity: m.Identity}, Delete: !m.Joining},
+		},
+		lane:     presenceLane{},
+		policy:   &joinPolicy,
+		origin:   handler.FromJoin,
+		method:   "OnJoin",
+		seq:      m.Cause,
+		event:    &event{member: handler.MemberOf(m)},
+		again:    m.Set < s.act.first,
+		old:      s.act.guard.precedesIndex(m.Set >> state.PositionBits),
+		causedBy: wire.UserKey(m.Identity),
 	}
 	if !m.Joining {
 		r.origin, r.method = handler.FromLeave, "OnLeave"
-	}
-	if l.absentMember != "" {
-		r.policy = &leavePolicy
+		r.lane, r.policy = presenceLane{m.Id}, &workPolicy
 	}
 	r.event.inApp = apps.Takes(r.origin)
 	hooks := s.w.app.Hooks()
@@ -247,7 +292,11 @@ func (s *session) newHookRequest(m *wire.Member, l presenceLane, apps handler.Ap
 	if m.Joining {
 		hasLocalHook = hooks.Join
 	}
-	if !r.event.inApp && !hasLocalHook {
+	switch {
+	case r.event.inApp, hasLocalHook:
+	case m.NeedsHook:
+		r.outcome = replyHookRemoved
+	default:
 		r.outcome = &wire.Reply{}
 	}
 	return r
@@ -263,7 +312,15 @@ func (c memberChanges) run(b *batch, r *request) (*wire.Write, error) {
 	if err != nil {
 		return nil, err
 	}
+	if r.origin == handler.FromLeave && !r.hasEnded(w.GetReply()) {
+		return w, b.updateRetryTimer(r, w, wire.RetryTimer(wire.RetryOfLeave, r.event.member.ID), false)
+	}
 	w.Members = c
+	for _, change := range c {
+		if m := change.GetMember(); m.GetCause() == 0 { // it has left, or has returned
+			_ = b.updateRetryTimer(r, w, wire.RetryTimer(wire.RetryOfLeave, m.GetId()), true)
+		}
+	}
 	if r.origin == handler.FromJoin && r.outcome == nil && w.GetReply().GetCode() != wire.Code_OK {
 		w.Members = memberChanges{{Member: &wire.Member{Id: r.event.member.ID}, Delete: true}}
 	}
@@ -272,14 +329,20 @@ func (c memberChanges) run(b *batch, r *request) (*wire.Write, error) {
 
 func (memberChanges) finish(b *batch, r *request, _ *wire.Result, err error) {
 	w, code := b.s.w, r.reply.GetCode()
+	b.act.presence.changed = true
+	if err == errTooManyRetries {
+		b.s.pauseFor(r.lane, workRetryMax)
+	}
 	if err != nil || code == wire.Code_OK {
 		return
 	}
-	if r.origin == handler.FromJoin {
-		b.s.refuseMember(r.event.member, r.reply)
-		if code == wire.Code_APPLICATION_ERROR {
-			return
-		}
+	if r.origin == handler.FromLeave {
+		w.counters.add(HookFailed)
+		return
+	}
+	b.s.refuseMember(r.event.member, r.reply)
+	if code == wire.Code_APPLICATION_ERROR {
+		return
 	}
 	w.counters.add(HookFailed)
 	w.cfg.Logger.Error(

@@ -1,7 +1,6 @@
 package worker
 
 import (
-	"log/slog"
 	"sync/atomic"
 )
 
@@ -38,13 +37,6 @@ const (
 	UnownedPassedOn
 	outcomeCount
 )
-
-func (o Outcome) logLevel() slog.Level {
-	if o == AlarmRetried {
-		return slog.LevelWarn
-	}
-	return slog.LevelError
-}
 
 type counters [outcomeCount]atomic.Uint64
 

@@ -164,6 +164,9 @@ func (nodeSource) offer(b *batch) {
 }
 
 func (l *callList) run(b *batch, r *request) (*wire.Write, error) {
+	if b.state.Timer(expiryRetry) != nil && !r.isUpkeep() { // the log would refuse the Write
+		return nil, errExpiring
+	}
 	b.prepareExternalCall(r)
 	w, err := b.invokeHandler(r, l.client, b.act.opener)
 	if notRun, ok := err.(handler.NotRunError); ok && r.resent && wire.CodeOf(notRun.Err) == wire.Code_NO_APP {
@@ -175,7 +178,7 @@ func (l *callList) run(b *batch, r *request) (*wire.Write, error) {
 		return nil, err
 	}
 	from := &wire.NodeOrigin{Caller: l.caller, Seq: r.seq, Ack: r.ack, Report: r.report, Refused: r.refusal != nil}
-	from.Renew = r.isUse()
+	from.Renew, from.Upkeep = r.isUse(), r.isUpkeep()
 	r.external.completeOrigin(from, w.GetReply())
 	w.Origin = &wire.Write_Node{Node: from}
 	b.listBytes += replySize(w.GetReply())
@@ -189,6 +192,11 @@ func (r *request) isUse() bool {
 		return r.external.admitted
 	}
 	return r.method != wire.AckMethod && r.method != wire.CreateMethod && r.method != wire.ResolveMethod
+}
+
+// isUpkeep reports whether a node's call acknowledges replies, or retries or discards failed work.
+func (r *request) isUpkeep() bool {
+	return r.origin == handler.FromNode && r.external == nil && (r.method == wire.AckMethod || r.method == wire.ResolveMethod)
 }
 
 func (l *callList) finish(b *batch, r *request, res *wire.Result, err error) {

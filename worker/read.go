@@ -271,7 +271,7 @@ func (rd *read) runHandler() (_ []byte, err error) {
 	if w.isSuspect(rd.act, r) {
 		ctx := rd.view.Context()
 		run := rd.act.guard.beginRun(ctx, rd.run.fence, r.old)
-		if r.permanent = run == nil; r.permanent {
+		if r.crashes = run == nil; r.crashes {
 			return nil, w.crashedNodesError(rd.view.Session(), r.method)
 		}
 		defer rd.act.guard.endRun(ctx, run)

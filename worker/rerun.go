@@ -171,7 +171,7 @@ func (run *handlerRun) runGuardedHandler() (*wire.Write, error) {
 		return run.runHandler()
 	}
 	noted := act.guard.beginRun(run.Context(), run.fence, r.old)
-	if r.permanent = noted == nil; r.permanent {
+	if r.crashes = noted == nil; r.crashes {
 		return r.failWith(w.crashedNodesError(run.fence.Session, r.method)), nil
 	}
 	defer act.guard.endRun(w.ctx, noted) // before the batch's next handler, whose crash is not this handler's

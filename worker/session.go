@@ -157,6 +157,7 @@ type attachment struct {
 	number         uint64 // the attachment's number in the log; 0 if the log has no Attach for it
 	pushes         push.Cursor
 	fresh          bool // the client has never been attached
+	isExpelled     bool // the node has ended the stream
 	pendingQueries int  // number of unanswered queries
 	sessionBytes   int  // the part of the activation's memory that counts for this stream
 	// queries holds the client's running queries by seq, so that they can be cancelled. It omits the queries of methods
@@ -270,10 +271,14 @@ type request struct {
 	// refusal, if set, is the error with which the log refused the Write of an earlier run. The handler does not run
 	// again: this run commits the error as the request's reply. See policy.recordsRefusal.
 	refusal *wire.Reply
-	// unreadable is set if the handler failed with a handler.UnreadableError.
-	unreadable bool
-	// permanent is set if the handler failed in a way that a retry would not change.
-	permanent    bool
+	// wasted is how long the run has taken, if it was a slowFailure.
+	wasted time.Duration
+	// isDecided is set if the application has ended the work with an error of its own; see handler.IsDecision.
+	isDecided bool
+	// crashes is set if the handler was not run, because it keeps killing its process.
+	crashes bool
+	// isListed is set if the request's work is listed as failed.
+	isListed     bool
 	reply        *wire.Reply      // the reply of the last run
 	label        uint64           // names the state after the last run, for the caches of apps
 	signals      []room.Addressed // the signals of the last run, which are sent once its Write has taken effect

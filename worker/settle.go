@@ -38,6 +38,9 @@ func (b *batch) settle(res []*wire.Result, err error) (allTookEffect bool) {
 		switch {
 		case result != nil && result.GetCode() == wire.Code_OK:
 			delete(s.retries, r.lane)
+			if r.wasted > 0 {
+				s.pauseFor(failedWorkLane{}, restFactor*r.wasted)
+			}
 			s.tellStreamsOfCommit(b.cmds[i].GetWrite(), result)
 			r.work.finish(b, r, result, nil)
 			if s.act == b.act && !s.stale && len(b.cmds[i].GetWrite().GetRecipients()) > 0 {
@@ -117,8 +120,11 @@ func (b *batch) handleRunError(r *request, err error) {
 	case err == handler.ErrNeedsUpgrade:
 		b.s.upgrade.request(b.s)
 	case err == errTaskQueued: // the queue wakes the actor
-	case err == errAwaitsBuild:
-		b.s.pauseFor(r.lane, absenceRenewal)
+	case err == errTooManyRetries:
+		b.s.retryOf(r.lane).refusal = nil
+		r.work.finish(b, r, nil, err)
+	case r.policy == &workPolicy && wire.CodeOf(notRun.Err) == wire.Code_NO_APP:
+		b.s.awaitApp(r, notRun.Err)
 	case err == handler.ErrAwaitsJoin:
 		b.s.postponeUntilJoined(r)
 	case r.policy.reportsNotRun, r.policy.hasCaller && wire.CodeOf(notRun.Err) == wire.Code_NO_APP: // the caller should learn why it waits

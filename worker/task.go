@@ -3,6 +3,7 @@ package worker
 import (
 	"cmp"
 	"context"
+	"slices"
 
 	"google.golang.org/protobuf/proto"
 
@@ -28,6 +29,9 @@ import (
 // the session when the attempt began, and reports to the current owner by node calls. See
 // store/state/timers.go for the rules that the log enforces.
 
+// streamTaskAttempts is the default limit for a task that feeds a stream, because a person waits for it.
+const streamTaskAttempts = 5
+
 // hasLostRunner reports whether a timer is a task whose current attempt runs on an incarnation that has ended,
 // according to the local replica. The next attempt is then due at once.
 func (w *Worker) hasLostRunner(a *wire.Timer) (lost bool) {
@@ -40,7 +44,7 @@ func (w *Worker) hasLostRunner(a *wire.Timer) (lost bool) {
 }
 
 var (
-	errCannotStart = handler.NotRunError{Err: wire.Errorf(wire.Code_RETRY, "this node is stopping, or has no app for the attempt")}
+	errCannotStart = handler.NotRunError{Err: wire.Errorf(wire.Code_RETRY, "this node is stopping")}
 	errTaskQueued  = handler.NotRunError{Err: wire.Errorf(wire.Code_RETRY, "the task waits for its turn")}
 )
 
@@ -79,26 +83,44 @@ func findCollection(collections []*wire.Collection, name string) *wire.Collectio
 	return nil
 }
 
-// advanceTask returns the Write for a task that is due and has no result yet. Normally the Write
-// begins the next attempt, which starts once the Write is committed. It ends the task instead if the last allowed
-// attempt was lost, or if a failure is given, which is the log's refusal of the previous Write. A workflow is held
-// where another task ends. advanceTask fails with a handler.NotRunError if this node cannot run the attempt now.
-func (run *alarmRun) advanceTask(b *batch, failure *wire.Reply) (*wire.Write, error) {
+// feedsStream reports whether a timer has a task for which the client of an open stream waits.
+func (c *committed) feedsStream(task *wire.Timer) bool {
+	return slices.ContainsFunc(c.timers, func(t *wire.Timer) bool {
+		return t.GetId().IsStream() && t.GetState().GetStream().GetEnd() == nil && task.FeedsStream(t.GetId().GetKey())
+	})
+}
+
+// hasGivenUpUnnoticed reports whether a timer has a task that has used up its attempts, and has no result handler.
+func (w *Worker) hasGivenUpUnnoticed(session string, t *wire.Timer) bool {
+	if !t.GetState().GetHasGivenUp() || w.cfg.Tasks == nil {
+		return false
+	}
+	limits, _ := w.cfg.Tasks.Policy(session, t.GetId().GetName())
+	return limits.LacksDone
+}
+
+// advanceTask returns the Write for a task that is due and has no result yet. Normally the Write begins the next attempt,
+// which starts once the Write is committed. After a lost attempt it may end or hold the task instead. advanceTask fails with a
+// handler.NotRunError if this node cannot run the attempt now.
+func (run *alarmRun) advanceTask(b *batch, r *request) (*wire.Write, error) {
 	w, state := b.s.w, run.state
 	name, key := run.alarm.GetId().GetName(), run.alarm.GetId().GetKey()
-	limits, lost := w.cfg.Tasks.Policy(b.s.id, name), run.alarm.GetAttempt() != nil
-	if limits == nil {
-		return nil, errCannotStart
+	limits, err := w.cfg.Tasks.Policy(b.s.id, name)
+	if err != nil {
+		return run.awaitHandler(b.s, r, err)
 	}
-	awaitedCode := run.alarm.AwaitsCode()
-	if awaitedCode {
-		state.Kept = nil
+	if limits.Attempts == 0 && b.state.feedsStream(run.alarm) {
+		limits.Attempts = streamTaskAttempts
+	}
+	lost := run.alarm.GetAttempt() != nil
+	state.Failures = 0
+	if state.GetKept().GetError().GetCode() != wire.Code_TASK_HELD && !state.GetKept().GetPastReplay() {
+		state.Kept = nil // it was listed because it could not begin
 	}
 	next := &wire.TimerChange{Id: run.alarm.GetId(), KeepPayload: true}
 	write := &wire.Write{Timers: []*wire.TimerChange{next}}
 	journal := findCollection(b.act.collections, wire.Journal(name, key))
 	hasJournal := journal != nil
-	isWorkflow := hasJournal || state.GetMayHaveSteps()
 	countLoss := func(*wire.Result) {
 		if lost {
 			w.counters.add(TaskLost)
@@ -111,42 +133,30 @@ func (run *alarmRun) advanceTask(b *batch, failure *wire.Reply) (*wire.Write, er
 			)
 		}
 	}
-	if isWorkflow && run.stopWorkflow(w, limits, failure) {
-		next.State = state
-		next.AfterUs = keptUS
-		run.committed = countLoss
+	next.State, run.committed = state, countLoss
+	isPlain := !hasJournal && !state.GetMayHaveSteps()
+	if isPlain && limits.IsLast(state.GetAttempts()-state.GetLosses().GetExcused()) {
+		state.Result = handler.ErrorReply(
+			wire.Errorf(wire.Code_TASK_LOST, "attempt %d, the last, timed out or its node was lost", state.GetAttempts()),
+		)
+		state.Checkpoint, state.CheckpointOutputs, state.Kept, state.HasGivenUp = nil, 0, nil, true
+		return write, nil
+	}
+	if lost && run.noteLoss(w) {
+		next.AfterUs = heldUS
 		return write, nil
 	}
 	wait := state.GetWaiting()
 	state.Waiting = ""
-	// End the task if it has no attempt left. Its result handler runs next. An attempt may also have been lost before
-	// the task was held for lack of code.
-	mayBeLost := lost || awaitedCode
-	if !isWorkflow && mayBeLost && limits.IsLast(state.GetAttempts()-state.GetLosses().GetExcused()) {
-		failure = handler.ErrorReply(
-			wire.Errorf(wire.Code_TASK_LOST, "attempt %d, the last, timed out or its node was lost", state.GetAttempts()),
-		)
-	}
-	if failure != nil {
-		state.Result, state.Checkpoint, state.CheckpointOutputs = &wire.Reply{
-			Code:    failure.GetCode(),
-			Message: failure.GetMessage(),
-		}, nil, 0
-		state.Kept = nil
-		next.State, run.committed = state, countLoss
-		return write, nil
-	}
 	if err := b.reserveAttempt(run.alarm, journal); err != nil {
 		return nil, err
 	}
 	// Begin the next attempt. The timer is due again when that attempt times out.
 	state.Attempts++
-	state.MayHaveSteps = !hasJournal && (isWorkflow || w.cfg.Tasks.UsesSteps(name)) // saves the first step a report
-	next.State, next.AfterUs = state, microseconds(limits.Timeout+handler.ReportGrace)
+	next.AfterUs = microseconds(limits.Timeout + handler.ReportGrace)
 	next.Attempt = &wire.Attempt{Runner: b.act.owner, Token: wire.UniquePosition(w.router.OwnCell(), run.alarm.GetSet())}
 	switch {
 	case wait != "":
-		var err error
 		if write.Collections, err = run.timeOutWait(b); err != nil {
 			return nil, err
 		}
@@ -166,7 +176,7 @@ func (run *alarmRun) advanceTask(b *batch, failure *wire.Reply) (*wire.Write, er
 			Session:     b.s.id,
 			Name:        name,
 			Key:         key,
-			Policy:      *limits,
+			Policy:      limits,
 			Traceparent: state.GetTraceparent(),
 			Identity:    b.act.opener,
 			Epoch:       b.act.epoch,
@@ -176,49 +186,37 @@ func (run *alarmRun) advanceTask(b *batch, failure *wire.Reply) (*wire.Write, er
 				Task:  next.GetId(),
 				Token: next.GetAttempt().GetToken(),
 			},
-			Runner:       b.act.owner,
-			Index:        logIndexOf(res),
-			Losses:       state.GetLosses(),
-			Input:        run.alarm.GetPayload(),
-			Checkpoint:   state.GetCheckpoint(),
-			Outputs:      state.GetCheckpointOutputs(),
-			HasJournal:   hasJournal,
-			IsWorkflow:   isWorkflow,
-			MayHaveSteps: hasJournal || state.GetMayHaveSteps(),
-			Hold:         state.GetKept(),
-			NotePayload:  b.attempt.notePayload,
+			Runner:      b.act.owner,
+			Index:       logIndexOf(res),
+			Losses:      state.GetLosses(),
+			Input:       run.alarm.GetPayload(),
+			Checkpoint:  state.GetCheckpoint(),
+			Outputs:     state.GetCheckpointOutputs(),
+			HasJournal:  hasJournal,
+			Hold:        state.GetKept(),
+			NotePayload: b.attempt.notePayload,
 		}, b.attempt.release)
 		b.attempt = nil
 	}
 	return write, nil
 }
 
-// stopWorkflow records in the state of a due workflow that its attempt was lost, if it was. It reports whether the
-// workflow must wait for an operator. refusal is the log's refusal of the previous Write, or nil.
-func (run *alarmRun) stopWorkflow(w *Worker, limits *handler.TaskPolicy, refusal *wire.Reply) bool {
-	state := run.state
-	hold := func(reason string, needsRetry bool) bool {
-		state.Kept = handler.NewHold(state.GetCause(), reason, w.cfg.Wall())
-		state.Kept.PastReplay = true
-		state.Kept.NeedsRetry = needsRetry
-		return needsRetry
-	}
+// noteLoss records in the state of a task that its attempt was lost. It reports whether the task must wait for an operator.
+func (run *alarmRun) noteLoss(w *Worker) (needsRetry bool) {
+	state, reason := run.state, "its attempts hang, or are lost"
 	if w.hasLostRunner(run.alarm) {
 		state.Losses = cmp.Or(state.Losses, &wire.TaskLosses{})
 		state.Losses.Nodes++
 	}
-	switch used := state.GetAttempts() - state.GetLosses().GetExcused(); {
-	case refusal != nil:
-		return hold("its next attempt was refused with "+refusal.GetCode().Label(), true)
-	case run.alarm.GetAttempt() == nil:
-	case state.GetLosses().GetNodes() >= handler.DefaultAttempts:
-		return hold("node after node was lost while it ran", true)
-	case limits.IsLastOfStep(used):
-		return hold("its last attempt was lost, and may have had its effect", true)
-	case used >= handler.DefaultAttempts && state.GetKept() == nil:
-		return hold("its attempts hang, or are lost", false)
+	needsRetry = state.GetLosses().GetNodes() >= handler.ListedAfter
+	if needsRetry {
+		reason = "node after node was lost while it ran"
+	} else if state.GetAttempts()-state.GetLosses().GetExcused() < handler.ListedAfter || state.GetKept() != nil {
+		return false
 	}
-	return false
+	state.Kept = handler.NewHold(state.GetCause(), reason, w.cfg.Wall())
+	state.Kept.PastReplay, state.Kept.NeedsRetry = true, needsRetry
+	return needsRetry
 }
 
 // spansRestore reports whether a timer is due for the timeout of a wait that began before the jump after a restore.

@@ -34,7 +34,7 @@ type renewals struct {
 // renewal is a RenewSession that is under way, or has just ended.
 type renewal struct {
 	done chan struct{}
-	// hasFailed is set before done is closed, if the log has not responded, or the session has left this cell.
+	// hasFailed is set before done is closed, if the log has not responded, or the session is expiring or has left this cell.
 	hasFailed bool
 }
 
@@ -70,6 +70,9 @@ func (r *renewals) noteUseOf(id string) time.Duration {
 // awaitIfOverdue returns when a read of a session may be answered: at once if seven eighths of the TTL are left, and otherwise
 // after a renewal. If the log refuses that, the session's TTL is over already. After an error the reader may retry.
 func (r *renewals) awaitIfOverdue(ctx context.Context, sum state.Summary) error {
+	if sum.IsExpiring {
+		return errExpiring
+	}
 	isRunning := sum.ExpiresUS != 0 && sum.TTLUS != wire.TTLNeverUS
 	if !isRunning || state.TimeLeft(sum.ExpiresUS, r.w.cfg.LogTime()) >= sum.TTLUS-sum.TTLUS/state.RenewalsPerTTL {
 		return nil
@@ -93,7 +96,7 @@ func (r *renewals) propose(sum state.Summary) *renewal {
 	}
 	renew := &wire.RenewSession{Session: sum.ID, FirstEpoch: sum.FirstEpoch, TtlUs: r.w.app.TypeOf(sum.ID).TTLUS()}
 	r.w.propose([]*wire.Command{{Kind: &wire.Command_RenewSession{RenewSession: renew}}}, func(res []*wire.Result, err error) {
-		next.hasFailed = err != nil || res[0].GetCode() == wire.Code_OTHER_CELL
+		next.hasFailed = err != nil || res[0].GetCode() == wire.Code_OTHER_CELL || res[0].GetCode() == wire.Code_RETRY
 		r.w.cfg.Clock.AfterFunc(renewalPause, func() { r.pending.Delete(key) })
 		close(next.done)
 	})

@@ -223,9 +223,9 @@ func (w *Worker) FailedUpgrades() (ids []string) {
 }
 
 // bypassesApplication reports whether a request is one of the built-in calls of nodes that run no code of the
-// application and read no keys: a push, a task's report or an acknowledgement. These work even if the session's upgrade
+// application and read no keys: a push, a task's report, or upkeep. These work even if the session's upgrade
 // has failed.
 func (r *request) bypassesApplication() bool {
-	isBuiltin := r.method == wire.PushMethod || r.method == wire.TaskReportMethod || r.method == wire.AckMethod
-	return r.origin == handler.FromNode && isBuiltin
+	isBuiltin := r.method == wire.PushMethod || r.method == wire.TaskReportMethod
+	return r.isUpkeep() || r.origin == handler.FromNode && isBuiltin
 }

@@ -1,7 +1,6 @@
 package worker
 
 import (
-	"math"
 	"time"
 
 	"github.com/baton-cluster/baton/internal/wire"
@@ -51,7 +50,7 @@ type work interface {
 }
 
 // policy says what happens to a request whose run has had no effect: whether it fails or runs again, and after which
-// pause. Each source of work has its own policy.
+// pause.
 type policy struct {
 	// hasCaller is set if somebody waits for the request, and retries it after an error.
 	hasCaller bool
@@ -66,8 +65,8 @@ type policy struct {
 	noSpaceCodes []wire.Code
 	spaceWait    time.Duration
 	// recordsRefusal applies when the log refuses the request's Write and the request does not wait for space. If it is
-	// set, the actor commits a second Write that has no effects and has the refusal as its reply. That ends the work,
-	// and no other copy of the request can take effect later (R2). If it is not set, or if the second Write is refused
+	// set, the actor commits a second Write that has no effects and has the refusal as its reply. Then
+	// no other copy of the request can take effect later (R2). If it is not set, or if the second Write is refused
 	// too, the request fails with the refusal.
 	recordsRefusal bool
 	// pauseMin and pauseMax bound the exponential backoff between the runs of a request. Each run may cost a log entry.
@@ -79,31 +78,11 @@ const (
 	// longest pause for a request whose app cannot be reached.
 	workRetry    = time.Second
 	workRetryMax = time.Minute
-	// hookSpaceWait is how long a hook blocks its session's inbox while its Write is refused for lack of space. The wait is
-	// bounded, because the hooks of two sessions could each wait for space in the other's inbox. It is well within the
-	// minute that an expiry hook has.
-	hookSpaceWait = 15 * time.Second
 )
 
 var (
-	// messagePolicy is the policy for messages between sessions. If the receiver lacks space for the handler's changes,
-	// the message goes back to its sender. If the whole cluster lacks space, the message waits, because the sender
-	// could not store the returned message either.
-	messagePolicy = policy{
-		noSpaceCodes: []wire.Code{wire.Code_BUDGET_EXCEEDED}, spaceWait: math.MaxInt64,
-		recordsRefusal: true, pauseMin: workRetry, pauseMax: workRetryMax,
-	}
-	// joinPolicy is the policy for join hooks, and for other changes to the record of members that a client's calls
-	// wait for. It never waits for free space, because that would block those calls.
+	// workPolicy is the policy for work without a caller. A refusal counts like a failure of its handler; see work_failed.go.
+	workPolicy = policy{recordsRefusal: true, pauseMin: workRetry, pauseMax: workRetryMax}
+	// joinPolicy is the policy for join hooks, and for other changes to the record of members that a client's calls wait for.
 	joinPolicy = policy{comesFirst: true, recordsRefusal: true, pauseMin: workRetry, pauseMax: workRetry}
-	// leavePolicy is the policy for the leave hook of a member who is away. It waits for space without a limit.
-	leavePolicy = policy{
-		noSpaceCodes: hookPolicy.noSpaceCodes, spaceWait: math.MaxInt64, recordsRefusal: true, pauseMin: workRetry, pauseMax: workRetryMax,
-	}
-	// hookPolicy is the policy for the hooks in the inbox. After hookSpaceWait, a returned message is kept as failed work,
-	// and the store announces an expiry again.
-	hookPolicy = policy{
-		noSpaceCodes: []wire.Code{wire.Code_BUDGET_EXCEEDED, wire.Code_QUOTA_EXCEEDED, wire.Code_INBOX_FULL}, spaceWait: hookSpaceWait,
-		recordsRefusal: true, pauseMin: workRetry, pauseMax: 5 * workRetry,
-	}
 )

@@ -1,172 +1,209 @@
 package worker
 
 import (
-	"bytes"
 	"cmp"
-	"fmt"
 	"slices"
 	"time"
 
 	"google.golang.org/protobuf/proto"
 
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/store/state"
 	"github.com/baton-cluster/baton/worker/handler"
 )
 
-// Work without a caller is never dropped because its handler fails. It goes to the application's hook. Without a
-// hook, or if the hook fails too, it is kept in an alarm as a wire.FailedWork. So it is bounded, moves and is backed up
-// like any alarm, and keeps its session from expiring.
+// Work without a caller ends by its success, by an error of the application's own, or by an operator's discard. After any other
+// failure it is retried with a growing pause, and it is listed after five (P12).
 //
-//	work                         is kept in
-//	an alarm or a task's result  its own alarm, which is then not due
-//	a recurring alarm            its own alarm, which continues. Further failures are only counted
-//	a returned message           a timer of its own kind
-//	an unreadable message        the same, at its receiver
-//	a held task                  its own timer, which continues; see wire.Timer.IsHeld
-//
-// An operator retries or discards failed work with a node's call of wire.ResolveMethod.
+// A timer counts the failures, and is due for the next run. So failing work moves, sleeps and is backed up like an alarm, and
+// keeps its session from expiring. Alarms, tasks and streams are timers already. Messages and the hooks for an expiry or a leave
+// get a wire.RetryTimer at their first failure. Package task applies the same rule to attempts.
 
 const (
-	// keptUS is the delay, in microseconds, of a timer that only stores an unhandled failure for an operator. It is the
-	// longest possible delay, so the timer in effect never fires.
-	keptUS = uint64(wire.AlarmDelayMax / time.Microsecond)
-	// KeptMessagesMax and keptMessageBytesMax bound the undeliverable messages that a session stores for an operator,
-	// so that space remains for the application's own alarms and keys. The last message may exceed the limit on bytes.
-	KeptMessagesMax     = 64
-	keptMessageBytesMax = wire.StateBytesMax / 8
+	// appWait is how long work waits for its app before it is listed. Five failures take about as long.
+	appWait = 15 * time.Second
+	// A run that fails after slowFailure has made the session's calls wait. So all of the session's failed work then rests for
+	// restFactor times as long. Five such runs would take minutes, so the first lists the work.
+	slowFailure = 2 * time.Second
+	restFactor  = 5
+	// heldUS is the delay of a timer that waits for an operator, in microseconds. It is the longest possible delay.
+	heldUS = uint64(wire.AlarmDelayMax / time.Microsecond)
+	// failureBytesMax bounds the stored text of an error, which thus fits into state.TimerStateFreeBytes.
+	failureBytesMax = 256
 )
 
+// failedWorkLane is the key under which failed work rests.
+type failedWorkLane struct{}
+
+// errTooManyRetries means that a failure cannot be recorded yet. The work's source must pause the work by itself.
+var errTooManyRetries error = handler.NotRunError{Err: wire.Errorf(wire.Code_TOO_MANY, "too much work of the session is failing")}
+
+// replyHookRemoved is the failure of a hook that a deploy has removed while it was pending.
+var replyHookRemoved = &wire.Reply{Code: wire.Code_UNKNOWN_METHOD, Message: "the deployed code lacks the hook"}
+
+func clipFailure(reply *wire.Reply) *wire.Reply {
+	return &wire.Reply{Code: reply.GetCode(), Message: wire.Clip(reply.GetMessage(), failureBytesMax)}
+}
+
+// planRetry counts a failure in the state of a timer, and returns the change that sets the timer for the next run.
+func (s *session) planRetry(r *request, id *wire.TimerID, state *wire.TimerState, failure *wire.Reply) *wire.TimerChange {
+	state.Failures++
+	pauseUS := microseconds(handler.Backoff(workRetry, state.GetFailures(), s.id))
+	switch {
+	case r.crashes:
+		return s.planHold(id, state, failure)
+	case r.refusal.GetCode() == wire.Code_NO_APP: // see awaitApp
+		s.listFailure(id, state, failure)
+		pauseUS = 0
+	case state.GetFailures() >= handler.ListedAfter, state.GetKept() != nil, r.wasted > 0:
+		s.listFailure(id, state, failure)
+	default:
+		s.w.cfg.Logger.Warn("work failed and will be retried", s.describeFailure(id, failure)...)
+	}
+	return setAlarmAgain(id, state, min(pauseUS, cmp.Or(state.GetEveryUs(), pauseUS)))
+}
+
+// planHold is like planRetry for work that runs again only when an operator retries it.
+func (s *session) planHold(id *wire.TimerID, state *wire.TimerState, failure *wire.Reply) *wire.TimerChange {
+	s.listFailure(id, state, failure)
+	state.Kept.NeedsRetry = true
+	return setAlarmAgain(id, state, heldUS)
+}
+
+func (s *session) listFailure(id *wire.TimerID, state *wire.TimerState, failure *wire.Reply) {
+	switch {
+	case state.Kept == nil:
+		state.Kept = &wire.FailedWork{Cause: state.GetCause(), Error: clipFailure(failure), WallUs: s.w.cfg.Wall().UnixMicro()}
+		s.w.cfg.Logger.Error("work is listed as failed: see baton session show", s.describeFailure(id, failure)...)
+	case id.GetKind() != wire.TimerKind_TIMER_KIND_RETURNED: // there the error is an input of the hook
+		state.Kept.Error = clipFailure(failure)
+	}
+}
+
+func (s *session) describeFailure(id *wire.TimerID, failure *wire.Reply) []any {
+	return []any{"session", s.id, "work", id.Label(), "code", failure.GetCode().Label(), "err", failure.GetMessage()}
+}
+
+// updateRetryTimer completes the Write of a message or a hook. If the work has ended, it removes the retry timer, and otherwise
+// it sets the timer. It fails with errTooManyRetries.
+func (b *batch) updateRetryTimer(r *request, w *wire.Write, id *wire.TimerID, hasEnded bool) error {
+	t := b.state.Timer(id)
+	switch {
+	case hasEnded && t != nil:
+		w.Timers = append(w.Timers, &wire.TimerChange{Id: id, Cancel: true})
+	case hasEnded:
+	case t == nil && countTimers(b.state.timers, wire.TimerKind_TIMER_KIND_RETRY).Count >= wire.RetryTimersMax:
+		return errTooManyRetries
+	default:
+		state := handler.CloneState(t)
+		state.Cause = cmp.Or(r.cause, r.seq)
+		w.Timers = []*wire.TimerChange{b.s.planRetry(r, id, state, w.GetReply())}
+	}
+	return nil
+}
+
+// countTimers returns the number of the timers of one kind, and the size of their payloads.
+func countTimers(timers []*wire.Timer, kind wire.TimerKind) (size state.Size) {
+	for _, t := range timers {
+		if t.GetId().GetKind() == kind {
+			size = size.Plus(state.Size{Count: 1, Bytes: len(t.GetPayload())})
+		}
+	}
+	return size
+}
+
+// hasEnded reports whether a run with the given reply ends the request's work.
+func (r *request) hasEnded(reply *wire.Reply) bool {
+	isDiscarded := r.outcome.GetCode() == wire.Code_CANCELLED
+	return reply.GetCode() == wire.Code_OK || r.isDecided || isDiscarded || isMissingHook(reply)
+}
+
 func isMissingHook(reply *wire.Reply) bool {
-	return proto.Equal(reply, handler.ErrorReply(handler.ErrNoFailureHook))
+	return proto.Equal(clipFailure(reply), handler.ErrorReply(handler.ErrNoFailureHook))
 }
 
-// hasFailureHook reports whether there may be a hook to call when the given timer's handler has failed for good. For
-// the timer of an app it is always true, because only the app knows.
-func (w *Worker) hasFailureHook(id *wire.TimerID) bool {
-	return id.BelongsToApp() || w.app.Hooks().AlarmFailure
-}
-
-// Kept is a failed alarm, task result or message that no hook has handled, with the id of the timer in which the
-// session stores it until an operator retries or discards it.
+// Kept is an item of a session's failed work, with the id of its timer.
 type Kept struct {
 	Timer *wire.TimerID
 	*wire.FailedWork
+	// IsOfAttempt is set if a retry begins an attempt of a task.
+	IsOfAttempt bool
+	// AwaitsOperator is set if the work does not run again by itself.
+	AwaitsOperator bool
 }
 
-// ListKept returns the unhandled failures that a session stores for an operator, oldest first.
+// ListKept returns the failed work of a session, oldest first.
 func ListKept(row *wire.SessionRow) (list []Kept) {
 	for _, a := range row.GetTimers() {
 		if a.KeepsFailure() {
-			list = append(list, Kept{a.GetId(), a.GetState().GetKept()})
+			k := Kept{Timer: a.GetId(), FailedWork: a.GetState().GetKept()}
+			k.IsOfAttempt = a.IsHeld() || a.GetState().GetHasGivenUp() && k.GetNeedsRetry()
+			// Release 0.5 has set NeedsRetry only for tasks.
+			k.AwaitsOperator = k.GetNeedsRetry() || a.GetDueUs() > heldUS || a.GetState().KeepsEarlierOccurrence()
+			list = append(list, k)
 		}
 	}
 	slices.SortStableFunc(list, func(a, b Kept) int { return cmp.Compare(a.GetWallUs(), b.GetWallUs()) })
 	return list
 }
 
-// keepFailure changes a timer's state so that it stores its failure for an operator, because no hook has handled the
-// failure. If a recurring alarm already stores one, further failures are only counted.
-func (w *Worker) keepFailure(session, alarm string, state *wire.TimerState) {
-	if state.Kept != nil {
-		state.Kept.Later++
-	} else {
-		state.Kept = &wire.FailedWork{Cause: state.GetCause(), Error: state.GetFailure(), WallUs: w.cfg.Wall().UnixMicro()}
-		w.cfg.Logger.Error("a failure is kept: see baton session show, and baton session retry", "session", session, "alarm", alarm)
-	}
-	state.Failure = nil
-}
-
-// keepMessage returns the change that stores a message whose delivery d has failed in a new timer, where an operator
-// can retry or discard it. It returns nil if the session already stores too many such messages.
-func keepMessage(over *handler.Overlay, m *wire.Message, d *wire.Delivery, now time.Time) *wire.TimerChange {
-	count, size := 0, 0
-	for _, t := range over.Timers() {
-		if t.GetId().GetKind() == wire.TimerKind_TIMER_KIND_RETURNED {
-			count, size = count+1, size+len(t.GetPayload())
-		}
-	}
-	if count >= KeptMessagesMax || size >= keptMessageBytesMax {
-		return nil
-	}
-	kept := &wire.FailedWork{
-		Cause:  m.GetCause(),
-		WallUs: now.UnixMicro(),
-		Method: m.GetMethod(),
-	}
-	if m.GetFailure() == wire.Code_OK {
-		kept.From = m.GetFrom()
-		kept.Error = &wire.Reply{Code: d.GetFailure(), Message: d.GetFailureText()}
-	} else {
-		kept.To = m.GetTo()
-		kept.Error = &wire.Reply{Code: m.GetFailure(), Message: m.GetFailureText()}
-	}
-	return &wire.TimerChange{
-		Id:      &wire.TimerID{Kind: wire.TimerKind_TIMER_KIND_RETURNED, Name: fmt.Sprintf("%016x", m.GetCause())},
-		AfterUs: keptUS, Payload: m.GetPayload(), State: &wire.TimerState{Kept: kept},
-	}
-}
-
-// resolveFailure is the handler of wire.ResolveMethod, by which an operator retries or discards a failure that the
-// session has stored. It removes the failure and, for a retry, runs the failed handler or its hook in the same
-// transaction, with the idempotency key of the earlier runs. The reply is empty if the session no longer has that
-// failure.
+// resolveFailure is the handler of wire.ResolveMethod. It changes only the failure's timer, and runs no code of the application.
 func (w *Worker) resolveFailure(tx *handler.Tx, payload []byte) ([]byte, error) {
 	req := &wire.ResolveFailure{}
 	if err := proto.Unmarshal(payload, req); err != nil {
 		return nil, wire.Errorf(wire.Code_BAD_REQUEST, "invalid request to resolve a failure")
 	}
 	t := tx.Timer(req.GetTimer())
-	kept := t.GetState().GetKept()
-	if kept == nil || kept.GetCause() != req.GetCause() {
+	former := t.GetState()
+	if !t.KeepsFailure() || former.GetKept().GetCause() != req.GetCause() {
 		return nil, nil
 	}
-	switch {
-	case t.IsHeld() && req.GetStep() == wire.ResolveFailure_STEP_DISCARD:
-		return []byte{1}, tx.EndHeldTask(t)
-	case t.IsHeld():
-		return []byte{1}, tx.RetryHeldTask(t)
+	var err error
+	switch req.GetStep() {
+	case wire.ResolveFailure_STEP_HANDLER:
+		if t.GetAttempt() == nil {
+			err = tx.ChangeTimer(w.planRetryNow(tx.Session(), t))
+		}
+	case wire.ResolveFailure_STEP_DISCARD:
+		err = tx.ChangeTimer(w.planDiscard(t))
 	}
-	err := tx.DropFailedWork(t)
-	if err == nil && req.GetStep() != wire.ResolveFailure_STEP_DISCARD {
-		err = w.runFailedWork(tx, t, req.GetStep() == wire.ResolveFailure_STEP_HOOK)
+	if err != nil {
+		return nil, err
 	}
-	return []byte{1}, err
+	return proto.Marshal(&wire.TimerState{Failures: former.GetFailures(), Failure: former.GetFailure(), Kept: former.GetKept()})
 }
 
-// runFailedWork retries the failure that is stored in a timer. It runs the handler that failed or, if the boolean is
-// true, the failure hook. For an undeliverable message it always runs the hook.
-func (w *Worker) runFailedWork(tx *handler.Tx, a *wire.Timer, hook bool) error {
-	state, kept := a.GetState(), a.GetState().GetKept()
-	r, client, exists := &request{}, "", true
+// planRetryNow returns the change that makes failed work due, with short pauses again. It stays listed until it gets further.
+func (w *Worker) planRetryNow(session string, t *wire.Timer) *wire.TimerChange {
+	state := handler.CloneState(t)
+	if state.KeepsEarlierOccurrence() {
+		periods := state.GetCause() - state.Kept.GetCause()
+		state.ScheduledUs = cmp.Or(state.GetScheduledUs(), t.GetDueUs())
+		state.ScheduledUs -= min(periods*state.GetEveryUs(), state.ScheduledUs-1)
+	}
+	if state.GetFailure() == nil && w.hasGivenUpUnnoticed(session, t) {
+		state.Result, state.Attempts, state.Losses, state.HasGivenUp = nil, 0, nil, false
+	}
+	state.Cause, state.Failures = state.Kept.GetCause(), 0
+	state.Kept.NeedsRetry, state.Kept.Later = false, 0
+	// The owner's estimate of log time may be behind, and the timer must be due before the operator's next call.
+	return &wire.TimerChange{Id: t.GetId(), KeepPayload: true, DueUs: w.cfg.LogTime(), State: state}
+}
+
+// planDiscard returns the change that ends failed work. A task's result handler runs next, and can undo the finished steps.
+func (w *Worker) planDiscard(t *wire.Timer) *wire.TimerChange {
+	id, state := t.GetId(), handler.CloneState(t)
+	state.Kept, state.Failures = nil, 0
 	switch {
-	case kept.GetTo() != "":
-		r = w.newMessageRequest(tx.Session(), &wire.Message{
-			To:          kept.GetTo(),
-			Method:      kept.GetMethod(),
-			Payload:     a.GetPayload(),
-			Failure:     kept.GetError().GetCode(),
-			FailureText: kept.GetError().GetMessage(),
-		}, false)
-		client, exists = r.messageClient(), r.outcome == nil
-	case kept.GetFrom() != "":
-		r = w.newMessageRequest(tx.Session(), &wire.Message{From: kept.GetFrom(), Method: kept.GetMethod(), Payload: a.GetPayload()}, false)
-		client, exists = r.messageClient(), !hook
-	case hook:
-		client, exists = r.aimAtAlarm(a, state, kept.GetError()), w.hasFailureHook(a.GetId())
+	case t.IsHeld():
+		state.Result = &wire.Reply{Code: wire.Code_TASK_HELD, Message: t.GetState().GetKept().GetError().GetMessage()}
+		state.Waiting, state.Checkpoint = "", nil
+	case id.IsRetry():
+		state.Failure = &wire.Reply{Code: wire.Code_CANCELLED, Message: "an operator has discarded it"}
+	case t.GetState().KeepsEarlierOccurrence():
+		return &wire.TimerChange{Id: id, KeepPayload: true, DueUs: t.GetDueUs(), State: state}
 	default:
-		client = r.aimAtAlarm(a, state, nil)
-		if !a.GetId().BelongsToApp() && !w.canRunAlarm(a) {
-			return wire.Errorf(
-				wire.Code_UNKNOWN_METHOD,
-				"the session's owner has no handler for %q: deploy a build that has it",
-				a.GetId().Label(),
-			)
-		}
+		return cmp.Or(w.planEnd(t), &wire.TimerChange{Id: id, Cancel: true})
 	}
-	if !exists {
-		return handler.ErrNoFailureHook
-	}
-	tx.SetCause(client, kept.GetCause())
-	_, err := w.dispatch(tx, r, bytes.Clone(r.payload))
-	return err
+	return setAlarmAgain(id, state, 0)
 }

@@ -23,8 +23,8 @@ type wholeSessionLane struct{}
 type retry struct {
 	at    time.Duration // when the requests may run again, on the worker's clock
 	pause time.Duration // the length of the last pause
-	// noSpaceSince is the time at which the log first refused the request for lack of space. It is valid if waits is set.
-	noSpaceSince time.Duration
+	// waitingSince is the time from which the request has waited for space, or for its app. It is valid if waits is set.
+	waitingSince time.Duration
 	waits        bool
 	// refusal, if not nil, is the log's refusal of the request whose seq it names. That request's next run commits the
 	// refusal as its reply, instead of running the handler.
@@ -83,7 +83,7 @@ func (s *session) waitsForSpace(r *request, code wire.Code) bool {
 	}
 	t, now := s.retryOf(r.lane), s.w.cfg.Clock.Now()
 	if !t.waits {
-		t.waits, t.noSpaceSince = true, now
+		t.waits, t.waitingSince = true, now
 		s.w.cfg.Logger.Error(
 			"the writes of a handler were refused; it runs again until there is room",
 			"session", s.id,
@@ -91,7 +91,20 @@ func (s *session) waitsForSpace(r *request, code wire.Code) bool {
 			"why", handler.RefusalMessage(code),
 		)
 	}
-	return now-t.noSpaceSince < r.policy.spaceWait
+	return now-t.waitingSince < r.policy.spaceWait
+}
+
+// awaitApp makes work without a caller ask for its app again, which costs no commit, so that the work goes on as soon as the app
+// is back. After appWait, the next run lists the work with the given error. s.mu is held.
+func (s *session) awaitApp(r *request, why error) {
+	t, now := s.retryOf(r.lane), s.w.cfg.Clock.Now()
+	if !t.waits {
+		t.waits, t.waitingSince = true, now
+	}
+	if now-t.waitingSince >= appWait && !r.isListed {
+		t.refusal = r.failWith(why).Reply
+	}
+	s.backOff(r, workRetry)
 }
 
 // wakeup is the timer that starts a session's actor for its next alarm or retry. A session has only one, which is set

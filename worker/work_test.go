@@ -9,6 +9,7 @@ import (
 
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/lab/memlog"
+	"github.com/baton-cluster/baton/store/state"
 	"github.com/baton-cluster/baton/worker/handler"
 )
 
@@ -27,7 +28,15 @@ func (todoSource) hasWork(s *session) bool {
 
 func (src todoSource) offer(b *batch) {
 	if src.hasWork(b.s) {
-		b.add(&request{work: src, lane: src, policy: &timerPolicy, origin: handler.FromNode, method: "todo"})
+		b.add(
+			&request{
+				work:   src,
+				lane:   src,
+				policy: &policy{pauseMin: workRetry, pauseMax: workRetryMax},
+				origin: handler.FromNode,
+				method: "todo",
+			},
+		)
 	}
 }
 
@@ -65,10 +74,6 @@ func newWorkWorld(t *testing.T, hooks handler.Hooks) *workWorld {
 		m.Handle("send", func(tx *handler.Tx, _ []byte) ([]byte, error) { return nil, tx.Send("s", "count", nil) })
 		m.Handle("fill and send", func(tx *handler.Tx, _ []byte) ([]byte, error) {
 			return nil, cmp.Or(tx.Put("full", make([]byte, wire.ValueBytesMax)), tx.Send("nobody", "count", make([]byte, 64<<10)))
-		})
-		m.Handle("empty", func(tx *handler.Tx, _ []byte) ([]byte, error) {
-			tx.Delete("full")
-			return nil, nil
 		})
 	}, "a", "b")
 	for _, wk := range w.workers {
@@ -309,16 +314,15 @@ func TestCallWaitsForOverloadedJoin(t *testing.T) {
 	})
 }
 
-// TestReturnedMessageWaitsForSpace: an application without a hook keeps the message, however long there was no space for that.
-func TestReturnedMessageWaitsForSpace(t *testing.T) {
+func TestReturnedMessageOfAFullSessionIsKept(t *testing.T) {
 	inBubble(func(t *testing.T) {
 		w := newWorkWorld(t, handler.Hooks{})
 		w.call("fill and send", "")
-		w.run(10 * time.Minute)
-		w.call("empty", "")
-		w.run(workRetryMax)
-		if timers := w.row("s").GetTimers(); len(timers) != 1 || timers[0].GetState().GetKept().GetTo() != "nobody" {
-			t.Errorf("the session keeps %v", timers)
-		}
+		w.run(time.Minute)
+		w.log.View(func(st *state.Reader) {
+			if n := st.CountDeadLetters(); n != 1 {
+				t.Errorf("there are %d dead letters", n)
+			}
+		})
 	})(t)
 }

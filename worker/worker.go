@@ -190,8 +190,7 @@ type Worker struct {
 	disconnected disconnectedClients
 	departures   departures
 	access       access
-	unupgraded   recent.Sessions  // recent sessions whose state upgrade has failed
-	absences     handler.Absences // the work whose handlers this build lacks
+	unupgraded   recent.Sessions // recent sessions whose state upgrade has failed
 
 	lastResults lastResults
 	idleLabels  idleLabels
@@ -362,8 +361,8 @@ func (w *Worker) Observe(events []state.Event) {
 			}
 		case state.EventAttemptCutOff:
 			w.checkAttempts(e.Session)
-		case state.EventMessageDropped:
-			w.reportDroppedMessage(e)
+		case state.EventDeadLetter, state.EventMessageDropped:
+			w.reportDeadLetter(e)
 		case state.EventMessage:
 			w.wakeups.wakeForMessages(e.Session)
 		case state.EventMigration:

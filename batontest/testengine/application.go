@@ -23,7 +23,7 @@ type timerGate struct {
 	tasks, workflows atomic.Bool
 }
 
-var errHeld = handler.NotRunError{Err: wire.Errorf(wire.Code_RETRY, "the test has not asked for alarms")}
+var errHeld = handler.NotRunError{Err: wire.Errorf(wire.Code_RETRY, "the test has not asked for this work")}
 
 // runAlarm calls run, unless alarms are held.
 func (g *timerGate) runAlarm(run func() ([]byte, error)) ([]byte, error) {
@@ -46,11 +46,12 @@ type gatedTasks struct {
 	mayRun func(session, name string) bool
 }
 
-func (t gatedTasks) TaskPolicy(session, name string) *handler.TaskPolicy {
+func (t gatedTasks) TaskPolicy(session, name string) (handler.TaskPolicy, error) {
+	limits, err := t.Pool.TaskPolicy(session, name)
 	if !t.mayRun(session, name) {
-		return nil
+		err = errHeld.Err // the limits for the result still apply
 	}
-	return t.Pool.TaskPolicy(session, name)
+	return limits, err
 }
 
 // application is the node's handler.Application. It adds four things to a real node's: the gate for alarms, the hold on
@@ -89,6 +90,8 @@ func (a application) Invoke(tx *handler.Tx, call handler.Call) ([]byte, error) {
 	case call.Origin == handler.FromJoin && wire.CodeOf(err) == wire.Code_APPLICATION_ERROR: // the refused tab gets it
 	case hook != "":
 		a.recorder.recordFailure(fmt.Sprintf("the %s hook of %s has failed", hook, tx.Session()), err)
+	case call.Origin == handler.FromMessage && !handler.IsDecision(err) && wire.CodeOf(err) != wire.Code_WAIT_ENDED:
+		a.recorder.recordFailure(fmt.Sprintf("the message %q to %s has failed, and is retried", call.Method, tx.Session()), err)
 	case call.Origin == handler.FromNode && call.Method == wire.RoomCallMethod:
 		a.recorder.recordFailure(fmt.Sprintf("a call by the room of %s has failed", tx.Session()), err)
 	case call.Origin == handler.FromUpgrade:

@@ -155,18 +155,23 @@ func (rec *recorder) updateRow(id string, st *state.Reader) {
 func (rec *recorder) recordFailedWork(former, row *wire.SessionRow) {
 	known := listFailures(former)
 	for _, kept := range listFailures(row) {
-		if slices.ContainsFunc(known, func(k worker.Kept) bool { return proto.Equal(k.FailedWork, kept.FailedWork) }) {
+		if slices.ContainsFunc(known, func(k worker.Kept) bool { return k.GetCause() == kept.GetCause() }) {
+			continue
+		}
+		if kept.Timer.IsRetry() && kept.GetTo() == "" { // application.Invoke has recorded each failure
 			continue
 		}
 		what := fmt.Sprintf("the alarm %q of %s has failed", kept.Timer.GetName(), row.GetId())
-		if kept.Timer.IsTask() {
+		if kept.IsOfAttempt {
+			what = fmt.Sprintf("the task %q of %s has used up its attempts", taskName(kept.Timer), row.GetId())
+		} else if kept.Timer.IsTask() {
 			what = fmt.Sprintf("the done handler of the task %q of %s has failed", taskName(kept.Timer), row.GetId())
 		} else if kept.Timer.IsStream() {
 			what = fmt.Sprintf("the close hook of the stream %q of %s has failed", kept.Timer.GetName(), row.GetId())
 		} else if kept.GetTo() != "" {
 			what = fmt.Sprintf("the message %q of %s to %s has had no effect", kept.GetMethod(), row.GetId(), kept.GetTo())
 		}
-		rec.events = append(rec.events, failureEvent(what+", and no failure hook took it", handler.ReplyError(kept.GetError())))
+		rec.events = append(rec.events, failureEvent(what+", and is listed as failed work", handler.ReplyError(kept.GetError())))
 	}
 }
 
@@ -188,7 +193,7 @@ func failureEvent(what string, err error) event {
 // recordDroppedMessages records the messages that could neither be delivered nor return.
 func (rec *recorder) recordDroppedMessages(events []state.Event) {
 	for _, e := range events {
-		if e.Kind == state.EventMessageDropped {
+		if e.Kind == state.EventDeadLetter || e.Kind == state.EventMessageDropped {
 			m := e.Message
 			what := fmt.Sprintf("the message %q of %s to %s has had no effect, and cannot return", m.GetMethod(), m.GetFrom(), m.GetTo())
 			rec.recordFailure(what, &wire.Error{Code: m.GetFailure(), Message: m.GetFailureText()})

@@ -145,7 +145,10 @@ func (c *cluster) isBehind() (behind bool) {
 	nowUS := c.Clock.LogTimeUS()
 	c.Log.View(func(st *state.Reader) {
 		deadline, ok := st.NextDeadline()
-		behind = ok && deadline <= nowUS || st.WaitingMessages() > 0
+		behind = ok && deadline <= nowUS
+		for m := range state.Messages.All(st) {
+			behind = behind || st.HasReadyMessages(state.InboxOf(m))
+		}
 	})
 	isDelayed := func(r *request) bool { return r.isActing() && c.Clock.Now() < r.hurryUntil }
 	behind = behind || c.postponed.isReleasing() || slices.ContainsFunc(c.requests, isDelayed)
@@ -159,7 +162,9 @@ func (c *cluster) isBehind() (behind bool) {
 // hasPendingHook reports whether a member has yet to join or to leave.
 func hasPendingHook(row *wire.SessionRow) bool {
 	return slices.ContainsFunc(row.GetMembers(), func(m *wire.Member) bool {
-		return m.GetCause() != 0 || !slices.Contains(attachedMembers(row), m.GetId())
+		retry := wire.RetryTimer(wire.RetryOfLeave, m.GetId())
+		isFailing := slices.ContainsFunc(row.GetTimers(), func(t *wire.Timer) bool { return t.GetId().Equal(retry) })
+		return !isFailing && (m.GetCause() != 0 || !slices.Contains(attachedMembers(row), m.GetId()))
 	})
 }
 
@@ -172,7 +177,7 @@ func (c *cluster) isGated(row *wire.SessionRow, t *wire.Timer) bool {
 	if t.GetId().IsTask() {
 		return t.GetState().GetResult() == nil && !c.mayRunTask(row, t.GetId().GetName())
 	}
-	return c.gate.alarms.Load() <= 0
+	return t.GetId().IsWork() && c.gate.alarms.Load() <= 0
 }
 
 // endRequests reports the requests that have ended, and holds the work that no other request asks for.

@@ -81,7 +81,11 @@ func (c *cluster) retryHeldTasks() {
 				continue
 			}
 			c.startAction(&request{}, withoutReply(func(ctx context.Context) error {
-				_, err := c.node.Backend.RetryFailure(ctx, row.GetId(), worker.Kept{Timer: t.GetId(), FailedWork: t.GetState().GetKept()})
+				_, err := c.node.Backend.RetryFailure(
+					ctx,
+					row.GetId(),
+					worker.Kept{Timer: t.GetId(), FailedWork: t.GetState().GetKept(), IsOfAttempt: true},
+				)
 				return err
 			}))
 			synctest.Wait()

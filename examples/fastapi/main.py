@@ -54,13 +54,17 @@ async def pay(tx: baton.Tx[Order]) -> None:
 
 @order.task
 async def charge(t: baton.Task[Order], cents: int) -> None:
+    """Is retried until the bank answers. If it declines, raise baton.AppError("declined")."""
     await t.emit(f"charging {cents} cents")
     await asyncio.sleep(1)  # stands in for your bank, to which you pass t.idempotency_key
 
 
 @order.done(charge)
 async def charged(tx: baton.Tx[Order], outcome: baton.Outcome[None]) -> None:
-    tx.state.status = "open" if outcome.error else "paid"
+    if not outcome.error:
+        tx.state.status = "paid"
+    elif outcome.error.code == "declined":  # after any other error, the card may have been charged
+        tx.state.status = "open"
     tx.push("status", tx.state.status)
 
 

@@ -22,6 +22,8 @@ const (
 	probePart = 4
 	// slowMax is how often a timeout is extended for a node that is alive.
 	slowMax = 2
+	// slowQueryMax is how long a node that is alive may leave a query unanswered, which is far above the time limit of handlers.
+	slowQueryMax = time.Minute
 	// slowTimeouts is the length of an attempt's extension, in response timeouts.
 	// In a storm it is also the minimum first timeout.
 	slowTimeouts = 4
@@ -41,7 +43,7 @@ const (
 //	after 1/4 of ownerTimeout  probe: send a frame, and count packets
 //	after 1/2                  open the standby stream, unless packets arrived
 //	after all of it            start a lookup; if packets arrived, double the
-//	                           timeout instead, up to slowMax times
+//	                           timeout instead, up to slowMax times or while a query runs
 //
 // The last two steps wait for the client's slot in the reconnect window.
 func (m *sessionMachine) tickOwner(now time.Duration) {
@@ -61,7 +63,7 @@ func (m *sessionMachine) tickOwner(now time.Duration) {
 	if !m.out.reached(now, max(since+timeout, probeEnd)) {
 		return
 	}
-	slow := alive && m.timeouts < slowMax
+	slow := alive && (m.timeouts < slowMax || m.awaitsSlowQuery(now))
 	m.timeouts = min(m.timeouts+1, timeoutDoublingsMax)
 	m.lastActivity = now
 	if slow {
@@ -80,6 +82,13 @@ func (m *sessionMachine) tickOwner(now time.Duration) {
 		l.avoid = m.serving.addr
 	}
 	m.doubtOwner(now, l)
+}
+
+// awaitsSlowQuery reports whether a query may still be running at the owner. A lookup would cancel it if it ended in a new
+// attachment, as it does with a single node, a relay or a pending write.
+func (m *sessionMachine) awaitsSlowQuery(now time.Duration) bool {
+	sentAt, _ := m.oldestSentAt()
+	return m.calls.reads > 0 && now-sentAt < slowQueryMax
 }
 
 // probeOwner probes the serving route once it has been silent for wait, and

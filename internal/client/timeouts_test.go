@@ -132,6 +132,11 @@ func TestStormComesAgainToTheSuccessor(t *testing.T) {
 func TestSlowQueryIsNotBegunAgain(t *testing.T) {
 	s := listening(t, 0, map[int]bool{1: true})
 	s.read("q")
+	for range slowQueryMax/time.Second - 1 {
+		if did := s.pass(time.Second); strings.Contains(did, "dial") {
+			t.Fatalf("although the owner is alive, the client did %s", did)
+		}
+	}
 	for route := 2; route < 6; route++ {
 		did := ""
 		for i := 0; i < 8 && !strings.Contains(did, "dial"); i++ {

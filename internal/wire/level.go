@@ -52,6 +52,11 @@ var fieldLevels = map[protoreflect.FullName]uint32{
 	"baton.wire.v1.Write.attributes":         5,
 	"baton.wire.v1.BeginRestore.user":        5,
 	"baton.wire.v1.BeginRestore.deadline_us": 5,
+	"baton.wire.v1.Member.was_expelled":      5,
+	"baton.wire.v1.Member.needs_hook":        5,
+	"baton.wire.v1.TimerState.has_given_up":  5,
+	"baton.wire.v1.NodeOrigin.upkeep":        5,
+	"baton.wire.v1.Delivery.stays":           5,
 }
 
 // CheckLevel returns UPGRADE_NOT_FINAL if a command has a field that a cluster of the given level must

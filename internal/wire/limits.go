@@ -58,6 +58,8 @@ const (
 	OutboxBytesMax = 1 << 20
 	// AlarmsMax bounds the timers of a session. Their bytes count towards StateBytesMax.
 	AlarmsMax = 256
+	// RetryTimersMax bounds the retry timers of a session, which count towards no other limit; see RetryTimer.
+	RetryTimersMax = 256
 	// MembersMax bounds the recorded members of a session. Besides those that are attached, it leaves space for those
 	// that may return after a failover, and those whose leave hook waits.
 	MembersMax = 32 * ClientWindowsMax
@@ -240,6 +242,7 @@ const TaskReportMethod = "baton.task.report"
 const TaskCallMethod = "baton.task.call"
 
 // ResolveMethod is the method with which a node retries or discards FailedWork. Its payload is a ResolveFailure.
+// The reply is a TimerState with the record of failures from before the call, or empty if the session does not list that failure.
 const ResolveMethod = "baton.failure.resolve"
 
 // IsReservedMethod reports whether a method name is reserved for Baton. Applications can

@@ -77,9 +77,10 @@ const (
 	TimerKind_TIMER_KIND_ALARM      TimerKind = 0 // the alarm handler of the node runs
 	TimerKind_TIMER_KIND_APP_ALARM  TimerKind = 1 // the alarm handler of an app runs
 	TimerKind_TIMER_KIND_TASK       TimerKind = 2 // the task's next attempt begins, or its result handler runs
-	TimerKind_TIMER_KIND_RETURNED   TimerKind = 3 // nothing: the timer only keeps a returned or unreadable message for an operator
+	TimerKind_TIMER_KIND_RETURNED   TimerKind = 3 // the hook for a returned message runs again; only an operator makes the timer due
 	TimerKind_TIMER_KIND_STREAM     TimerKind = 4 // once the stream has closed, its close hook runs in the node
 	TimerKind_TIMER_KIND_APP_STREAM TimerKind = 5 // likewise, in an app
+	TimerKind_TIMER_KIND_RETRY      TimerKind = 6 // a message or a hook that has failed runs again; see RetryTimer
 )
 
 // Enum value maps for TimerKind.
@@ -91,6 +92,7 @@ var (
 		3: "TIMER_KIND_RETURNED",
 		4: "TIMER_KIND_STREAM",
 		5: "TIMER_KIND_APP_STREAM",
+		6: "TIMER_KIND_RETRY",
 	}
 	TimerKind_value = map[string]int32{
 		"TIMER_KIND_ALARM":      0,
@@ -99,6 +101,7 @@ var (
 		"TIMER_KIND_RETURNED":   3,
 		"TIMER_KIND_STREAM":     4,
 		"TIMER_KIND_APP_STREAM": 5,
+		"TIMER_KIND_RETRY":      6,
 	}
 )
 
@@ -737,9 +740,10 @@ func (x CellState) Number() protoreflect.EnumNumber {
 type ResolveFailure_Step int32
 
 const (
-	ResolveFailure_STEP_HANDLER ResolveFailure_Step = 0
-	ResolveFailure_STEP_HOOK    ResolveFailure_Step = 1
+	ResolveFailure_STEP_HANDLER ResolveFailure_Step = 0 // makes the work due
+	ResolveFailure_STEP_HOOK    ResolveFailure_Step = 1 // unused since release 0.6
 	ResolveFailure_STEP_DISCARD ResolveFailure_Step = 2
+	ResolveFailure_STEP_CHECK   ResolveFailure_Step = 3 // changes nothing
 )
 
 // Enum value maps for ResolveFailure_Step.
@@ -748,11 +752,13 @@ var (
 		0: "STEP_HANDLER",
 		1: "STEP_HOOK",
 		2: "STEP_DISCARD",
+		3: "STEP_CHECK",
 	}
 	ResolveFailure_Step_value = map[string]int32{
 		"STEP_HANDLER": 0,
 		"STEP_HOOK":    1,
 		"STEP_DISCARD": 2,
+		"STEP_CHECK":   3,
 	}
 )
 
@@ -919,6 +925,7 @@ type Command struct {
 	//	*Command_SweepErasure
 	//	*Command_RenewSession
 	//	*Command_RecordRefusal
+	//	*Command_ResolveDeadLetter
 	Kind          isCommand_Kind `protobuf_oneof:"kind"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1658,6 +1665,15 @@ func (x *Command) GetRecordRefusal() *RecordRefusal {
 	return nil
 }
 
+func (x *Command) GetResolveDeadLetter() *ResolveDeadLetter {
+	if x != nil {
+		if x, ok := x.Kind.(*Command_ResolveDeadLetter); ok {
+			return x.ResolveDeadLetter
+		}
+	}
+	return nil
+}
+
 type isCommand_Kind interface {
 	isCommand_Kind()
 }
@@ -1974,6 +1990,10 @@ type Command_RecordRefusal struct {
 	RecordRefusal *RecordRefusal `protobuf:"bytes,641,opt,name=record_refusal,json=recordRefusal,proto3,oneof"`
 }
 
+type Command_ResolveDeadLetter struct {
+	ResolveDeadLetter *ResolveDeadLetter `protobuf:"bytes,642,opt,name=resolve_dead_letter,json=resolveDeadLetter,proto3,oneof"`
+}
+
 func (*Command_InitCluster) isCommand_Kind() {}
 
 func (*Command_RegisterWorker) isCommand_Kind() {}
@@ -2129,6 +2149,8 @@ func (*Command_SweepErasure) isCommand_Kind() {}
 func (*Command_RenewSession) isCommand_Kind() {}
 
 func (*Command_RecordRefusal) isCommand_Kind() {}
+
+func (*Command_ResolveDeadLetter) isCommand_Kind() {}
 
 // Result is the outcome of one command. A refusal is a code, and is the same on every
 // replica.
@@ -4910,6 +4932,7 @@ type NodeOrigin struct {
 	// refused is set if the Write only records the refusal of the call, so that no other copy of the call takes
 	// effect. It has no effects, and is never refused for the disk budget or a quota.
 	Refused       bool `protobuf:"varint,7,opt,name=refused,proto3" json:"refused,omitempty"`
+	Upkeep        bool `protobuf:"varint,8,opt,name=upkeep,proto3" json:"upkeep,omitempty"` // no code of the application has run, so an expiring session accepts the Write
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4988,6 +5011,13 @@ func (x *NodeOrigin) GetRefused() bool {
 	return false
 }
 
+func (x *NodeOrigin) GetUpkeep() bool {
+	if x != nil {
+		return x.Upkeep
+	}
+	return false
+}
+
 // TimerOrigin is a timer that is due. The Write removes it, and is a duplicate if the timer was removed or set again.
 // It is refused with RETRY while the timer is not due.
 type TimerOrigin struct {
@@ -5044,6 +5074,7 @@ type Delivery struct {
 	Id            uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
 	Failure       Code                   `protobuf:"varint,2,opt,name=failure,proto3,enum=baton.wire.v1.Code" json:"failure,omitempty"`
 	FailureText   string                 `protobuf:"bytes,3,opt,name=failure_text,json=failureText,proto3" json:"failure_text,omitempty"`
+	Stays         bool                   `protobuf:"varint,4,opt,name=stays,proto3" json:"stays,omitempty"` // the message stays in the inbox, and the Write only records its handler's failure
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5092,6 +5123,13 @@ func (x *Delivery) GetFailureText() string {
 		return x.FailureText
 	}
 	return ""
+}
+
+func (x *Delivery) GetStays() bool {
+	if x != nil {
+		return x.Stays
+	}
+	return false
 }
 
 // HookOrigin is work that the owner derives from the session's state, such as a join, a leave or an upgrade. It needs no
@@ -5172,8 +5210,8 @@ type Message struct {
 	Payload     []byte                 `protobuf:"bytes,6,opt,name=payload,proto3" json:"payload,omitempty"`
 	Failure     Code                   `protobuf:"varint,7,opt,name=failure,proto3,enum=baton.wire.v1.Code" json:"failure,omitempty"`
 	FailureText string                 `protobuf:"bytes,8,opt,name=failure_text,json=failureText,proto3" json:"failure_text,omitempty"`
-	// expires_us is set in the message that announces an expiry; see Expire. Its delivery ends the
-	// session if the session's TTL still ends at this log time.
+	// expires_us is set in the message that announces an expiry; see Expire. It is the log time at
+	// which the TTL has ended.
 	ExpiresUs   uint64 `protobuf:"varint,9,opt,name=expires_us,json=expiresUs,proto3" json:"expires_us,omitempty"`
 	Traceparent string `protobuf:"bytes,10,opt,name=traceparent,proto3" json:"traceparent,omitempty"` // the span of the sender's handler (W3C Trace Context), if it is sampled
 	// In a message that waits to leave its cell: the version of the receiver's slot at the sender's commit. A session
@@ -5407,8 +5445,10 @@ type Member struct {
 	Identity string                 `protobuf:"bytes,2,opt,name=identity,proto3" json:"identity,omitempty"`
 	// cause is not 0 while the member's join or leave hook is pending. It is a random number, as in TimerState.
 	Cause         uint64 `protobuf:"varint,3,opt,name=cause,proto3" json:"cause,omitempty"`
-	Joining       bool   `protobuf:"varint,4,opt,name=joining,proto3" json:"joining,omitempty"` // the pending hook is the join hook
-	Set           uint64 `protobuf:"varint,5,opt,name=set,proto3" json:"set,omitempty"`         // position of the Write that last changed the member
+	Joining       bool   `protobuf:"varint,4,opt,name=joining,proto3" json:"joining,omitempty"`                            // the pending hook is the join hook
+	Set           uint64 `protobuf:"varint,5,opt,name=set,proto3" json:"set,omitempty"`                                    // position of the Write that last changed the member
+	WasExpelled   bool   `protobuf:"varint,6,opt,name=was_expelled,json=wasExpelled,proto3" json:"was_expelled,omitempty"` // so a return does not cancel the pending leave
+	NeedsHook     bool   `protobuf:"varint,7,opt,name=needs_hook,json=needsHook,proto3" json:"needs_hook,omitempty"`       // there was a leave hook when the leave became pending
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5471,6 +5511,20 @@ func (x *Member) GetSet() uint64 {
 		return x.Set
 	}
 	return 0
+}
+
+func (x *Member) GetWasExpelled() bool {
+	if x != nil {
+		return x.WasExpelled
+	}
+	return false
+}
+
+func (x *Member) GetNeedsHook() bool {
+	if x != nil {
+		return x.NeedsHook
+	}
+	return false
 }
 
 // MemberChange adds, replaces or deletes a member. The member's set is ignored.
@@ -5869,8 +5923,8 @@ func (x *AttemptRef) GetToken() uint64 {
 // TimerState is the progress of a timer's work.
 type TimerState struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
-	Failures    uint32                 `protobuf:"varint,1,opt,name=failures,proto3" json:"failures,omitempty"`                          // consecutive failed runs of the alarm's handler, or of a task's result handler
-	Failure     *Reply                 `protobuf:"bytes,2,opt,name=failure,proto3" json:"failure,omitempty"`                             // set after the last permitted run: the failure hook runs next
+	Failures    uint32                 `protobuf:"varint,1,opt,name=failures,proto3" json:"failures,omitempty"`                          // consecutive failures of the timer's handler, or of the start of a task's attempt
+	Failure     *Reply                 `protobuf:"bytes,2,opt,name=failure,proto3" json:"failure,omitempty"`                             // why the work has ended without success: the failure hook runs next, if there is one
 	EveryUs     uint64                 `protobuf:"varint,3,opt,name=every_us,json=everyUs,proto3" json:"every_us,omitempty"`             // period of a recurring alarm
 	ScheduledUs uint64                 `protobuf:"varint,4,opt,name=scheduled_us,json=scheduledUs,proto3" json:"scheduled_us,omitempty"` // log time for which a recurring alarm was due, while it is retried
 	// cause is a random number from which the idempotency keys of the timer's handlers derive. Retries
@@ -5888,9 +5942,9 @@ type TimerState struct {
 	Waiting           string      `protobuf:"bytes,17,opt,name=waiting,proto3" json:"waiting,omitempty"` // the key in the journal of the wait that times out when the timer is due
 	// Set if the task was in its wait when the cluster was restored. The first jump of log time after the restore is still
 	// to be added to the wait's deadline.
-	SpansRestore bool `protobuf:"varint,18,opt,name=spans_restore,json=spansRestore,proto3" json:"spans_restore,omitempty"`
-	// Set if an attempt may have begun a step. The journal does not show that if the attempt is lost in its first step.
-	MayHaveSteps  bool `protobuf:"varint,200,opt,name=may_have_steps,json=mayHaveSteps,proto3" json:"may_have_steps,omitempty"`
+	SpansRestore  bool `protobuf:"varint,18,opt,name=spans_restore,json=spansRestore,proto3" json:"spans_restore,omitempty"`
+	HasGivenUp    bool `protobuf:"varint,19,opt,name=has_given_up,json=hasGivenUp,proto3" json:"has_given_up,omitempty"`        // the result is the error of the last attempt that the application allows
+	MayHaveSteps  bool `protobuf:"varint,200,opt,name=may_have_steps,json=mayHaveSteps,proto3" json:"may_have_steps,omitempty"` // only in rows of release 0.5
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6021,6 +6075,13 @@ func (x *TimerState) GetWaiting() string {
 func (x *TimerState) GetSpansRestore() bool {
 	if x != nil {
 		return x.SpansRestore
+	}
+	return false
+}
+
+func (x *TimerState) GetHasGivenUp() bool {
+	if x != nil {
+		return x.HasGivenUp
 	}
 	return false
 }
@@ -6170,7 +6231,7 @@ type TaskLosses struct {
 	Excused       uint32                 `protobuf:"varint,2,opt,name=excused,proto3" json:"excused,omitempty"`          // the attempts that do not count: some of count, broken links, and those before a new checkpoint
 	RanUs         uint64                 `protobuf:"varint,3,opt,name=ran_us,json=ranUs,proto3" json:"ran_us,omitempty"` // how long the last of them had run
 	Alike         uint32                 `protobuf:"varint,4,opt,name=alike,proto3" json:"alike,omitempty"`              // how many in a row have run for as long as the one before
-	Nodes         uint32                 `protobuf:"varint,200,opt,name=nodes,proto3" json:"nodes,omitempty"`            // attempts of a workflow in a row that were lost with their node; they are not in count
+	Nodes         uint32                 `protobuf:"varint,200,opt,name=nodes,proto3" json:"nodes,omitempty"`            // attempts in a row that were lost with their node; they are not in count
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6242,14 +6303,14 @@ type FailedWork struct {
 	Cause  uint64                 `protobuf:"varint,1,opt,name=cause,proto3" json:"cause,omitempty"`
 	Error  *Reply                 `protobuf:"bytes,2,opt,name=error,proto3" json:"error,omitempty"` // of the handler's last run; for a message, the reason of its return
 	WallUs int64                  `protobuf:"varint,3,opt,name=wall_us,json=wallUs,proto3" json:"wall_us,omitempty"`
-	Later  uint64                 `protobuf:"varint,4,opt,name=later,proto3" json:"later,omitempty"` // occurrences of a recurring alarm that have failed since, and are not kept
+	Later  uint64                 `protobuf:"varint,4,opt,name=later,proto3" json:"later,omitempty"` // tries of a held task since
 	To     string                 `protobuf:"bytes,5,opt,name=to,proto3" json:"to,omitempty"`        // of a message that has returned
-	From   string                 `protobuf:"bytes,240,opt,name=from,proto3" json:"from,omitempty"`  // of a message that its receiver keeps, because its code could not read it
+	From   string                 `protobuf:"bytes,240,opt,name=from,proto3" json:"from,omitempty"`  // of a message whose handler fails
 	Method string                 `protobuf:"bytes,6,opt,name=method,proto3" json:"method,omitempty"`
 	// Set if the held task has got past its replay before it failed. It then stays held
 	// until it has passed the step.
 	PastReplay    bool `protobuf:"varint,200,opt,name=past_replay,json=pastReplay,proto3" json:"past_replay,omitempty"`
-	NeedsRetry    bool `protobuf:"varint,201,opt,name=needs_retry,json=needsRetry,proto3" json:"needs_retry,omitempty"` // the held task runs again only when an operator retries it
+	NeedsRetry    bool `protobuf:"varint,201,opt,name=needs_retry,json=needsRetry,proto3" json:"needs_retry,omitempty"` // the work runs again only when an operator retries it
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6412,6 +6473,7 @@ type TaskReport struct {
 	Postponed         bool                   `protobuf:"varint,9,opt,name=postponed,proto3" json:"postponed,omitempty"`            // with retry_us: the task's function has not begun, so the next attempt has the same number
 	StreamSends       []*StreamSend          `protobuf:"bytes,10,rep,name=stream_sends,json=streamSends,proto3" json:"stream_sends,omitempty"`
 	Steps             *StepReport            `protobuf:"bytes,11,opt,name=steps,proto3" json:"steps,omitempty"`
+	HasGivenUp        bool                   `protobuf:"varint,30,opt,name=has_given_up,json=hasGivenUp,proto3" json:"has_given_up,omitempty"` // as in TimerState
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
@@ -6518,6 +6580,13 @@ func (x *TaskReport) GetSteps() *StepReport {
 	return nil
 }
 
+func (x *TaskReport) GetHasGivenUp() bool {
+	if x != nil {
+		return x.HasGivenUp
+	}
+	return false
+}
+
 // StepReport is the part of a TaskReport that concerns the task's steps.
 type StepReport struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -6526,7 +6595,7 @@ type StepReport struct {
 	LimitUs       uint64                 `protobuf:"varint,3,opt,name=limit_us,json=limitUs,proto3" json:"limit_us,omitempty"` // with advances or a new checkpoint, if the attempt goes on: when it now times out
 	Wait          string                 `protobuf:"bytes,4,opt,name=wait,proto3" json:"wait,omitempty"`                       // the key of a wait that begins; retry_us is its timeout
 	Hold          *FailedWork            `protobuf:"bytes,5,opt,name=hold,proto3" json:"hold,omitempty"`                       // why the task is held
-	Begins        bool                   `protobuf:"varint,200,opt,name=begins,proto3" json:"begins,omitempty"`                // the task begins its first step
+	Begins        bool                   `protobuf:"varint,200,opt,name=begins,proto3" json:"begins,omitempty"`                // ignored since release 0.6
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -7814,8 +7883,8 @@ type Expire struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Session string                 `protobuf:"bytes,1,opt,name=session,proto3" json:"session,omitempty"`
 	Epoch   uint64                 `protobuf:"varint,2,opt,name=epoch,proto3" json:"epoch,omitempty"`
-	// announce is set if the application has an expiry hook. The first such command sends the
-	// session a message and gives its owner a minute to run the hook. The second ends the session.
+	// announce is set if the application has an expiry hook. The command then sends the
+	// session a message, whose delivery runs the hook and ends the session.
 	Announce      bool `protobuf:"varint,3,opt,name=announce,proto3" json:"announce,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -8714,8 +8783,8 @@ func (x *Tick) ProtoReflect() protoreflect.Message {
 // more, the cluster was down, and log time jumps by that gap (S12). A smaller or negative gap only
 // changes the recorded offset.
 //
-// A jump above TimeJumpMax, or one that a single clock reports where several did before, is only
-// recorded as pending until a command has a decision.
+// A jump above TimeJumpMax, or above AgreedTimeJumpMax with several clocks, is only
+// recorded as pending until a command has a decision. The leader accepts no proposals meanwhile.
 type SyncTime struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	ReplacesUs    int64                  `protobuf:"varint,1,opt,name=replaces_us,json=replacesUs,proto3" json:"replaces_us,omitempty"` // refused with CHANGE_MISMATCH unless it is WallClock.offset_us
@@ -14287,6 +14356,7 @@ type SessionRow struct {
 	// is_new is set until the session's type has created the session: until a Write with HookOrigin.create. It is never
 	// set if the Open already had all that the type would give the session.
 	IsNew         bool   `protobuf:"varint,820,opt,name=is_new,json=isNew,proto3" json:"is_new,omitempty"`
+	IsExpiring    bool   `protobuf:"varint,829,opt,name=is_expiring,json=isExpiring,proto3" json:"is_expiring,omitempty"` // the TTL has ended, and the expiry hook has yet to take effect
 	User          string `protobuf:"bytes,821,opt,name=user,proto3" json:"user,omitempty"`                                // as in SessionAttributes
 	DeadlineUs    uint64 `protobuf:"varint,822,opt,name=deadline_us,json=deadlineUs,proto3" json:"deadline_us,omitempty"` // likewise
 	unknownFields protoimpl.UnknownFields
@@ -14594,6 +14664,13 @@ func (x *SessionRow) GetCollections() []*Collection {
 func (x *SessionRow) GetIsNew() bool {
 	if x != nil {
 		return x.IsNew
+	}
+	return false
+}
+
+func (x *SessionRow) GetIsExpiring() bool {
+	if x != nil {
+		return x.IsExpiring
 	}
 	return false
 }
@@ -18310,6 +18387,55 @@ func (x *Erasure) GetSweptIndex() uint64 {
 	return 0
 }
 
+// ResolveDeadLetter sends a message again that could neither be delivered nor return, or deletes it. It is a duplicate if
+// the cell has no such message. It fails with INBOX_FULL, or with the reason for which the receiver does not exist.
+type ResolveDeadLetter struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Cause         uint64                 `protobuf:"varint,1,opt,name=cause,proto3" json:"cause,omitempty"` // of the message
+	Discard       bool                   `protobuf:"varint,2,opt,name=discard,proto3" json:"discard,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ResolveDeadLetter) Reset() {
+	*x = ResolveDeadLetter{}
+	mi := &file_wire_log_proto_msgTypes[206]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ResolveDeadLetter) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ResolveDeadLetter) ProtoMessage() {}
+
+func (x *ResolveDeadLetter) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[206]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *ResolveDeadLetter) GetCause() uint64 {
+	if x != nil {
+		return x.Cause
+	}
+	return 0
+}
+
+func (x *ResolveDeadLetter) GetDiscard() bool {
+	if x != nil {
+		return x.Discard
+	}
+	return false
+}
+
 type Suspects_Run struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Cause         uint64                 `protobuf:"varint,1,opt,name=cause,proto3" json:"cause,omitempty"` // a hash of the handler's idempotency key
@@ -18321,7 +18447,7 @@ type Suspects_Run struct {
 
 func (x *Suspects_Run) Reset() {
 	*x = Suspects_Run{}
-	mi := &file_wire_log_proto_msgTypes[206]
+	mi := &file_wire_log_proto_msgTypes[207]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18333,7 +18459,7 @@ func (x *Suspects_Run) String() string {
 func (*Suspects_Run) ProtoMessage() {}
 
 func (x *Suspects_Run) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[206]
+	mi := &file_wire_log_proto_msgTypes[207]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18373,7 +18499,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x05Entry\x12\x17\n" +
 	"\atime_us\x18\x01 \x01(\x04R\x06timeUs\x12\x17\n" +
 	"\awall_us\x18\x02 \x01(\x03R\x06wallUs\x122\n" +
-	"\bcommands\x18\x03 \x03(\v2\x16.baton.wire.v1.CommandR\bcommands\"\xec%\n" +
+	"\bcommands\x18\x03 \x03(\v2\x16.baton.wire.v1.CommandR\bcommands\"\xc1&\n" +
 	"\aCommand\x12?\n" +
 	"\finit_cluster\x18\x02 \x01(\v2\x1a.baton.wire.v1.InitClusterH\x00R\vinitCluster\x12H\n" +
 	"\x0fregister_worker\x18\x03 \x01(\v2\x1d.baton.wire.v1.RegisterWorkerH\x00R\x0eregisterWorker\x12?\n" +
@@ -18469,7 +18595,8 @@ const file_wire_log_proto_rawDesc = "" +
 	"\rbegin_erasure\x18\xf0\x04 \x01(\v2\x1b.baton.wire.v1.BeginErasureH\x00R\fbeginErasure\x12C\n" +
 	"\rsweep_erasure\x18\xf1\x04 \x01(\v2\x1b.baton.wire.v1.SweepErasureH\x00R\fsweepErasure\x12C\n" +
 	"\rrenew_session\x18\x80\x05 \x01(\v2\x1b.baton.wire.v1.RenewSessionH\x00R\frenewSession\x12F\n" +
-	"\x0erecord_refusal\x18\x81\x05 \x01(\v2\x1c.baton.wire.v1.RecordRefusalH\x00R\rrecordRefusalB\x06\n" +
+	"\x0erecord_refusal\x18\x81\x05 \x01(\v2\x1c.baton.wire.v1.RecordRefusalH\x00R\rrecordRefusal\x12S\n" +
+	"\x13resolve_dead_letter\x18\x82\x05 \x01(\v2 .baton.wire.v1.ResolveDeadLetterH\x00R\x11resolveDeadLetterB\x06\n" +
 	"\x04kindJ\x06\b\xd8\x04\x10\xd9\x04\"\xb7\x06\n" +
 	"\x06Result\x12'\n" +
 	"\x04code\x18\x01 \x01(\x0e2\x13.baton.wire.v1.CodeR\x04code\x12\x1a\n" +
@@ -18731,7 +18858,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x03seq\x18\x02 \x01(\x04R\x03seq\x12\x12\n" +
 	"\x04prev\x18\x03 \x01(\x04R\x04prev\x12\x10\n" +
 	"\x03ack\x18\x04 \x01(\x04R\x03ack\x12\x19\n" +
-	"\bpush_ack\x18\x05 \x01(\x04R\apushAck\"\xf3\x01\n" +
+	"\bpush_ack\x18\x05 \x01(\x04R\apushAck\"\x8b\x02\n" +
 	"\n" +
 	"NodeOrigin\x12,\n" +
 	"\x06caller\x18\x01 \x01(\v2\x14.baton.wire.v1.OwnerR\x06caller\x12\x10\n" +
@@ -18740,14 +18867,16 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x06record\x18\x04 \x01(\v2\x18.baton.wire.v1.KeyedCallR\x06record\x12\x14\n" +
 	"\x05renew\x18\x05 \x01(\bR\x05renew\x121\n" +
 	"\x06report\x18\x06 \x01(\v2\x19.baton.wire.v1.AttemptRefR\x06report\x12\x18\n" +
-	"\arefused\x18\a \x01(\bR\arefused\"G\n" +
+	"\arefused\x18\a \x01(\bR\arefused\x12\x16\n" +
+	"\x06upkeep\x18\b \x01(\bR\x06upkeep\"G\n" +
 	"\vTimerOrigin\x12&\n" +
 	"\x02id\x18\x01 \x01(\v2\x16.baton.wire.v1.TimerIDR\x02id\x12\x10\n" +
-	"\x03set\x18\x02 \x01(\x04R\x03set\"l\n" +
+	"\x03set\x18\x02 \x01(\x04R\x03set\"\x82\x01\n" +
 	"\bDelivery\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12-\n" +
 	"\afailure\x18\x02 \x01(\x0e2\x13.baton.wire.v1.CodeR\afailure\x12!\n" +
-	"\ffailure_text\x18\x03 \x01(\tR\vfailureText\"x\n" +
+	"\ffailure_text\x18\x03 \x01(\tR\vfailureText\x12\x14\n" +
+	"\x05stays\x18\x04 \x01(\bR\x05stays\"x\n" +
 	"\n" +
 	"HookOrigin\x12\x18\n" +
 	"\aupgrade\x18\x01 \x01(\bR\aupgrade\x12\x16\n" +
@@ -18781,13 +18910,16 @@ const file_wire_log_proto_rawDesc = "" +
 	"\bidentity\x18\x03 \x01(\tR\bidentity\x12\x14\n" +
 	"\x05token\x18\x04 \x01(\tR\x05token\x12#\n" +
 	"\rstate_version\x18\x05 \x01(\rR\fstateVersion\x12\x15\n" +
-	"\x06is_new\x18\x06 \x01(\bR\x05isNew\"v\n" +
+	"\x06is_new\x18\x06 \x01(\bR\x05isNew\"\xb8\x01\n" +
 	"\x06Member\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1a\n" +
 	"\bidentity\x18\x02 \x01(\tR\bidentity\x12\x14\n" +
 	"\x05cause\x18\x03 \x01(\x04R\x05cause\x12\x18\n" +
 	"\ajoining\x18\x04 \x01(\bR\ajoining\x12\x10\n" +
-	"\x03set\x18\x05 \x01(\x04R\x03set\"U\n" +
+	"\x03set\x18\x05 \x01(\x04R\x03set\x12!\n" +
+	"\fwas_expelled\x18\x06 \x01(\bR\vwasExpelled\x12\x1d\n" +
+	"\n" +
+	"needs_hook\x18\a \x01(\bR\tneedsHook\"U\n" +
 	"\fMemberChange\x12-\n" +
 	"\x06member\x18\x01 \x01(\v2\x15.baton.wire.v1.MemberR\x06member\x12\x16\n" +
 	"\x06delete\x18\x02 \x01(\bR\x06delete\"]\n" +
@@ -18819,7 +18951,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\n" +
 	"AttemptRef\x12*\n" +
 	"\x04task\x18\x01 \x01(\v2\x16.baton.wire.v1.TimerIDR\x04task\x12\x14\n" +
-	"\x05token\x18\x02 \x01(\x04R\x05token\"\xe4\x04\n" +
+	"\x05token\x18\x02 \x01(\x04R\x05token\"\x86\x05\n" +
 	"\n" +
 	"TimerState\x12\x1a\n" +
 	"\bfailures\x18\x01 \x01(\rR\bfailures\x12.\n" +
@@ -18838,7 +18970,9 @@ const file_wire_log_proto_rawDesc = "" +
 	"\vtraceparent\x18\x0f \x01(\tR\vtraceparent\x121\n" +
 	"\x06losses\x18\x10 \x01(\v2\x19.baton.wire.v1.TaskLossesR\x06losses\x12\x18\n" +
 	"\awaiting\x18\x11 \x01(\tR\awaiting\x12#\n" +
-	"\rspans_restore\x18\x12 \x01(\bR\fspansRestore\x12%\n" +
+	"\rspans_restore\x18\x12 \x01(\bR\fspansRestore\x12 \n" +
+	"\fhas_given_up\x18\x13 \x01(\bR\n" +
+	"hasGivenUp\x12%\n" +
 	"\x0emay_have_steps\x18\xc8\x01 \x01(\bR\fmayHaveSteps\"\xde\x02\n" +
 	"\fStreamRecord\x12\x10\n" +
 	"\x03tab\x18\x01 \x01(\tR\x03tab\x12\x1a\n" +
@@ -18875,15 +19009,17 @@ const file_wire_log_proto_rawDesc = "" +
 	"\vpast_replay\x18\xc8\x01 \x01(\bR\n" +
 	"pastReplay\x12 \n" +
 	"\vneeds_retry\x18\xc9\x01 \x01(\bR\n" +
-	"needsRetry\"\xc7\x01\n" +
+	"needsRetry\"\xd7\x01\n" +
 	"\x0eResolveFailure\x12,\n" +
 	"\x05timer\x18\x01 \x01(\v2\x16.baton.wire.v1.TimerIDR\x05timer\x12\x14\n" +
 	"\x05cause\x18\x02 \x01(\x04R\x05cause\x126\n" +
-	"\x04step\x18\x03 \x01(\x0e2\".baton.wire.v1.ResolveFailure.StepR\x04step\"9\n" +
+	"\x04step\x18\x03 \x01(\x0e2\".baton.wire.v1.ResolveFailure.StepR\x04step\"I\n" +
 	"\x04Step\x12\x10\n" +
 	"\fSTEP_HANDLER\x10\x00\x12\r\n" +
 	"\tSTEP_HOOK\x10\x01\x12\x10\n" +
-	"\fSTEP_DISCARD\x10\x02\"\xd8\x03\n" +
+	"\fSTEP_DISCARD\x10\x02\x12\x0e\n" +
+	"\n" +
+	"STEP_CHECK\x10\x03\"\xfa\x03\n" +
 	"\n" +
 	"TaskReport\x123\n" +
 	"\aattempt\x18\x01 \x01(\v2\x19.baton.wire.v1.AttemptRefR\aattempt\x12\x16\n" +
@@ -18899,7 +19035,9 @@ const file_wire_log_proto_rawDesc = "" +
 	"\tpostponed\x18\t \x01(\bR\tpostponed\x12<\n" +
 	"\fstream_sends\x18\n" +
 	" \x03(\v2\x19.baton.wire.v1.StreamSendR\vstreamSends\x12/\n" +
-	"\x05steps\x18\v \x01(\v2\x19.baton.wire.v1.StepReportR\x05steps\"\xd2\x01\n" +
+	"\x05steps\x18\v \x01(\v2\x19.baton.wire.v1.StepReportR\x05steps\x12 \n" +
+	"\fhas_given_up\x18\x1e \x01(\bR\n" +
+	"hasGivenUp\"\xd2\x01\n" +
 	"\n" +
 	"StepReport\x121\n" +
 	"\boutcomes\x18\x01 \x03(\v2\x15.baton.wire.v1.ChangeR\boutcomes\x12\x1a\n" +
@@ -19636,7 +19774,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\tmigration\x18\b \x01(\x04R\tmigration\x12\x19\n" +
 	"\bpause_us\x18\t \x01(\x04R\apauseUs\x12#\n" +
 	"\rprocess_ended\x18\n" +
-	" \x01(\bR\fprocessEnded\"\xe9\v\n" +
+	" \x01(\bR\fprocessEnded\"\x8b\f\n" +
 	"\n" +
 	"SessionRow\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1f\n" +
@@ -19688,7 +19826,9 @@ const file_wire_log_proto_rawDesc = "" +
 	"\apartial\x18\x16 \x01(\bR\apartial\x120\n" +
 	"\alisting\x18- \x01(\v2\x16.baton.wire.v1.ListingR\alisting\x12;\n" +
 	"\vcollections\x18( \x03(\v2\x19.baton.wire.v1.CollectionR\vcollections\x12\x16\n" +
-	"\x06is_new\x18\xb4\x06 \x01(\bR\x05isNew\x12\x13\n" +
+	"\x06is_new\x18\xb4\x06 \x01(\bR\x05isNew\x12 \n" +
+	"\vis_expiring\x18\xbd\x06 \x01(\bR\n" +
+	"isExpiring\x12\x13\n" +
 	"\x04user\x18\xb5\x06 \x01(\tR\x04user\x12 \n" +
 	"\vdeadline_us\x18\xb6\x06 \x01(\x04R\n" +
 	"deadlineUs\"\xa8\x05\n" +
@@ -20032,19 +20172,23 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x05swept\x18\x06 \x01(\x04R\x05swept\x12\x19\n" +
 	"\bswept_us\x18\a \x01(\x04R\asweptUs\x12\x1f\n" +
 	"\vswept_index\x18\b \x01(\x04R\n" +
-	"sweptIndex*x\n" +
+	"sweptIndex\"C\n" +
+	"\x11ResolveDeadLetter\x12\x14\n" +
+	"\x05cause\x18\x01 \x01(\x04R\x05cause\x12\x18\n" +
+	"\adiscard\x18\x02 \x01(\bR\adiscard*x\n" +
 	"\vWorkerState\x12\x1c\n" +
 	"\x18WORKER_STATE_UNSPECIFIED\x10\x00\x12\x17\n" +
 	"\x13WORKER_STATE_ACTIVE\x10\x01\x12\x19\n" +
 	"\x15WORKER_STATE_DRAINING\x10\x02\x12\x17\n" +
-	"\x13WORKER_STATE_FENCED\x10\x03*\x9b\x01\n" +
+	"\x13WORKER_STATE_FENCED\x10\x03*\xb1\x01\n" +
 	"\tTimerKind\x12\x14\n" +
 	"\x10TIMER_KIND_ALARM\x10\x00\x12\x18\n" +
 	"\x14TIMER_KIND_APP_ALARM\x10\x01\x12\x13\n" +
 	"\x0fTIMER_KIND_TASK\x10\x02\x12\x17\n" +
 	"\x13TIMER_KIND_RETURNED\x10\x03\x12\x15\n" +
 	"\x11TIMER_KIND_STREAM\x10\x04\x12\x19\n" +
-	"\x15TIMER_KIND_APP_STREAM\x10\x05*\xc5\x01\n" +
+	"\x15TIMER_KIND_APP_STREAM\x10\x05\x12\x14\n" +
+	"\x10TIMER_KIND_RETRY\x10\x06*\xc5\x01\n" +
 	"\x06Reason\x12\x16\n" +
 	"\x12REASON_UNSPECIFIED\x10\x00\x12\x1e\n" +
 	"\x1aREASON_PLANNED_MAINTENANCE\x10\x01\x12\x19\n" +
@@ -20139,7 +20283,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x12CELL_STATE_LEAVING\x10\x03B.Z,github.com/baton-cluster/baton/internal/wireb\x06proto3"
 
 var file_wire_log_proto_enumTypes = make([]protoimpl.EnumInfo, 13)
-var file_wire_log_proto_msgTypes = make([]protoimpl.MessageInfo, 207)
+var file_wire_log_proto_msgTypes = make([]protoimpl.MessageInfo, 208)
 var file_wire_log_proto_goTypes = []any{
 	(WorkerState)(0),          // 0: baton.wire.v1.WorkerState
 	(TimerKind)(0),            // 1: baton.wire.v1.TimerKind
@@ -20360,11 +20504,12 @@ var file_wire_log_proto_goTypes = []any{
 	(*BeginErasure)(nil),      // 216: baton.wire.v1.BeginErasure
 	(*SweepErasure)(nil),      // 217: baton.wire.v1.SweepErasure
 	(*Erasure)(nil),           // 218: baton.wire.v1.Erasure
-	(*Suspects_Run)(nil),      // 219: baton.wire.v1.Suspects.Run
-	(Code)(0),                 // 220: baton.wire.v1.Code
-	(*Login)(nil),             // 221: baton.wire.v1.Login
-	(*StreamEnd)(nil),         // 222: baton.wire.v1.StreamEnd
-	(Permission)(0),           // 223: baton.wire.v1.Permission
+	(*ResolveDeadLetter)(nil), // 219: baton.wire.v1.ResolveDeadLetter
+	(*Suspects_Run)(nil),      // 220: baton.wire.v1.Suspects.Run
+	(Code)(0),                 // 221: baton.wire.v1.Code
+	(*Login)(nil),             // 222: baton.wire.v1.Login
+	(*StreamEnd)(nil),         // 223: baton.wire.v1.StreamEnd
+	(Permission)(0),           // 224: baton.wire.v1.Permission
 }
 var file_wire_log_proto_depIdxs = []int32{
 	14,  // 0: baton.wire.v1.Entry.commands:type_name -> baton.wire.v1.Command
@@ -20446,285 +20591,286 @@ var file_wire_log_proto_depIdxs = []int32{
 	217, // 76: baton.wire.v1.Command.sweep_erasure:type_name -> baton.wire.v1.SweepErasure
 	72,  // 77: baton.wire.v1.Command.renew_session:type_name -> baton.wire.v1.RenewSession
 	78,  // 78: baton.wire.v1.Command.record_refusal:type_name -> baton.wire.v1.RecordRefusal
-	220, // 79: baton.wire.v1.Result.code:type_name -> baton.wire.v1.Code
-	38,  // 80: baton.wire.v1.Result.reply:type_name -> baton.wire.v1.Reply
-	168, // 81: baton.wire.v1.Result.row:type_name -> baton.wire.v1.SessionRow
-	169, // 82: baton.wire.v1.Result.migration:type_name -> baton.wire.v1.Migration
-	15,  // 83: baton.wire.v1.Result.batch:type_name -> baton.wire.v1.Result
-	16,  // 84: baton.wire.v1.Result.location:type_name -> baton.wire.v1.Location
-	170, // 85: baton.wire.v1.Result.job:type_name -> baton.wire.v1.Job
-	110, // 86: baton.wire.v1.Result.keys:type_name -> baton.wire.v1.KeyAnswer
-	189, // 87: baton.wire.v1.Result.receipts:type_name -> baton.wire.v1.Receipt
-	18,  // 88: baton.wire.v1.Location.owner:type_name -> baton.wire.v1.Owner
-	19,  // 89: baton.wire.v1.Location.endpoint:type_name -> baton.wire.v1.Endpoint
-	220, // 90: baton.wire.v1.Location.gone:type_name -> baton.wire.v1.Code
-	17,  // 91: baton.wire.v1.Location.expulsions:type_name -> baton.wire.v1.Expulsions
-	196, // 92: baton.wire.v1.InitCluster.cell:type_name -> baton.wire.v1.NewCell
-	19,  // 93: baton.wire.v1.RegisterWorker.endpoint:type_name -> baton.wire.v1.Endpoint
-	23,  // 94: baton.wire.v1.RegisterWorker.place:type_name -> baton.wire.v1.Place
-	0,   // 95: baton.wire.v1.SetWorkerState.state:type_name -> baton.wire.v1.WorkerState
-	18,  // 96: baton.wire.v1.OpenSession.owner:type_name -> baton.wire.v1.Owner
-	79,  // 97: baton.wire.v1.OpenSession.keys:type_name -> baton.wire.v1.OpenKeys
-	18,  // 98: baton.wire.v1.Attach.owner:type_name -> baton.wire.v1.Owner
-	221, // 99: baton.wire.v1.Attach.login:type_name -> baton.wire.v1.Login
-	18,  // 100: baton.wire.v1.Detach.owner:type_name -> baton.wire.v1.Owner
-	18,  // 101: baton.wire.v1.Claim.owner:type_name -> baton.wire.v1.Owner
-	34,  // 102: baton.wire.v1.CollectionChange.items:type_name -> baton.wire.v1.ItemChange
-	35,  // 103: baton.wire.v1.ItemChange.replaced:type_name -> baton.wire.v1.Replaced
-	58,  // 104: baton.wire.v1.Read.attempt:type_name -> baton.wire.v1.AttemptRef
-	31,  // 105: baton.wire.v1.Page.items:type_name -> baton.wire.v1.Change
-	32,  // 106: baton.wire.v1.Page.collections:type_name -> baton.wire.v1.Collection
-	220, // 107: baton.wire.v1.Reply.code:type_name -> baton.wire.v1.Code
-	18,  // 108: baton.wire.v1.Write.owner:type_name -> baton.wire.v1.Owner
-	45,  // 109: baton.wire.v1.Write.client:type_name -> baton.wire.v1.ClientOrigin
-	46,  // 110: baton.wire.v1.Write.node:type_name -> baton.wire.v1.NodeOrigin
-	47,  // 111: baton.wire.v1.Write.timer:type_name -> baton.wire.v1.TimerOrigin
-	48,  // 112: baton.wire.v1.Write.delivery:type_name -> baton.wire.v1.Delivery
-	49,  // 113: baton.wire.v1.Write.hook:type_name -> baton.wire.v1.HookOrigin
-	41,  // 114: baton.wire.v1.Write.unowned:type_name -> baton.wire.v1.UnownedOrigin
-	38,  // 115: baton.wire.v1.Write.reply:type_name -> baton.wire.v1.Reply
-	31,  // 116: baton.wire.v1.Write.changes:type_name -> baton.wire.v1.Change
-	56,  // 117: baton.wire.v1.Write.timers:type_name -> baton.wire.v1.TimerChange
-	50,  // 118: baton.wire.v1.Write.sends:type_name -> baton.wire.v1.Message
-	53,  // 119: baton.wire.v1.Write.members:type_name -> baton.wire.v1.MemberChange
-	33,  // 120: baton.wire.v1.Write.collections:type_name -> baton.wire.v1.CollectionChange
-	44,  // 121: baton.wire.v1.Write.listing:type_name -> baton.wire.v1.Listing
-	43,  // 122: baton.wire.v1.Write.attributes:type_name -> baton.wire.v1.SessionAttributes
-	39,  // 123: baton.wire.v1.UnownedOrigin.record:type_name -> baton.wire.v1.KeyedCall
-	42,  // 124: baton.wire.v1.UnownedOrigin.open:type_name -> baton.wire.v1.UnownedOpen
-	18,  // 125: baton.wire.v1.NodeOrigin.caller:type_name -> baton.wire.v1.Owner
-	39,  // 126: baton.wire.v1.NodeOrigin.record:type_name -> baton.wire.v1.KeyedCall
-	58,  // 127: baton.wire.v1.NodeOrigin.report:type_name -> baton.wire.v1.AttemptRef
-	54,  // 128: baton.wire.v1.TimerOrigin.id:type_name -> baton.wire.v1.TimerID
-	220, // 129: baton.wire.v1.Delivery.failure:type_name -> baton.wire.v1.Code
-	220, // 130: baton.wire.v1.Message.failure:type_name -> baton.wire.v1.Code
-	51,  // 131: baton.wire.v1.Message.open:type_name -> baton.wire.v1.MessageOpen
-	52,  // 132: baton.wire.v1.MemberChange.member:type_name -> baton.wire.v1.Member
-	1,   // 133: baton.wire.v1.TimerID.kind:type_name -> baton.wire.v1.TimerKind
-	54,  // 134: baton.wire.v1.Timer.id:type_name -> baton.wire.v1.TimerID
-	59,  // 135: baton.wire.v1.Timer.state:type_name -> baton.wire.v1.TimerState
-	57,  // 136: baton.wire.v1.Timer.attempt:type_name -> baton.wire.v1.Attempt
-	54,  // 137: baton.wire.v1.TimerChange.id:type_name -> baton.wire.v1.TimerID
-	59,  // 138: baton.wire.v1.TimerChange.state:type_name -> baton.wire.v1.TimerState
-	57,  // 139: baton.wire.v1.TimerChange.attempt:type_name -> baton.wire.v1.Attempt
-	18,  // 140: baton.wire.v1.Attempt.runner:type_name -> baton.wire.v1.Owner
-	54,  // 141: baton.wire.v1.AttemptRef.task:type_name -> baton.wire.v1.TimerID
-	38,  // 142: baton.wire.v1.TimerState.failure:type_name -> baton.wire.v1.Reply
-	62,  // 143: baton.wire.v1.TimerState.kept:type_name -> baton.wire.v1.FailedWork
-	60,  // 144: baton.wire.v1.TimerState.stream:type_name -> baton.wire.v1.StreamRecord
-	38,  // 145: baton.wire.v1.TimerState.result:type_name -> baton.wire.v1.Reply
-	61,  // 146: baton.wire.v1.TimerState.losses:type_name -> baton.wire.v1.TaskLosses
-	222, // 147: baton.wire.v1.StreamRecord.end:type_name -> baton.wire.v1.StreamEnd
-	38,  // 148: baton.wire.v1.FailedWork.error:type_name -> baton.wire.v1.Reply
-	54,  // 149: baton.wire.v1.ResolveFailure.timer:type_name -> baton.wire.v1.TimerID
-	12,  // 150: baton.wire.v1.ResolveFailure.step:type_name -> baton.wire.v1.ResolveFailure.Step
-	58,  // 151: baton.wire.v1.TaskReport.attempt:type_name -> baton.wire.v1.AttemptRef
-	38,  // 152: baton.wire.v1.TaskReport.result:type_name -> baton.wire.v1.Reply
-	61,  // 153: baton.wire.v1.TaskReport.losses:type_name -> baton.wire.v1.TaskLosses
-	66,  // 154: baton.wire.v1.TaskReport.stream_sends:type_name -> baton.wire.v1.StreamSend
-	65,  // 155: baton.wire.v1.TaskReport.steps:type_name -> baton.wire.v1.StepReport
-	31,  // 156: baton.wire.v1.StepReport.outcomes:type_name -> baton.wire.v1.Change
-	62,  // 157: baton.wire.v1.StepReport.hold:type_name -> baton.wire.v1.FailedWork
-	58,  // 158: baton.wire.v1.TaskCall.attempt:type_name -> baton.wire.v1.AttemptRef
-	64,  // 159: baton.wire.v1.TaskCall.step:type_name -> baton.wire.v1.TaskReport
-	18,  // 160: baton.wire.v1.Cancel.owner:type_name -> baton.wire.v1.Owner
-	18,  // 161: baton.wire.v1.Ack.owner:type_name -> baton.wire.v1.Owner
-	18,  // 162: baton.wire.v1.CloseSession.owner:type_name -> baton.wire.v1.Owner
-	39,  // 163: baton.wire.v1.CloseSession.key:type_name -> baton.wire.v1.KeyedCall
-	39,  // 164: baton.wire.v1.CloseUnowned.key:type_name -> baton.wire.v1.KeyedCall
-	76,  // 165: baton.wire.v1.StageRestore.page:type_name -> baton.wire.v1.RestorePage
-	31,  // 166: baton.wire.v1.RestorePage.keys:type_name -> baton.wire.v1.Change
-	56,  // 167: baton.wire.v1.RestorePage.timers:type_name -> baton.wire.v1.TimerChange
-	33,  // 168: baton.wire.v1.RestorePage.collection:type_name -> baton.wire.v1.CollectionChange
-	44,  // 169: baton.wire.v1.RestorePage.listing:type_name -> baton.wire.v1.Listing
-	173, // 170: baton.wire.v1.EndRestore.revocations:type_name -> baton.wire.v1.Revocation
-	39,  // 171: baton.wire.v1.RecordRefusal.key:type_name -> baton.wire.v1.KeyedCall
-	220, // 172: baton.wire.v1.RecordRefusal.code:type_name -> baton.wire.v1.Code
-	39,  // 173: baton.wire.v1.OpenKeys.own:type_name -> baton.wire.v1.KeyedCall
-	39,  // 174: baton.wire.v1.OpenKeys.call:type_name -> baton.wire.v1.KeyedCall
-	18,  // 175: baton.wire.v1.Assign.owner:type_name -> baton.wire.v1.Owner
-	99,  // 176: baton.wire.v1.Inherit.sessions:type_name -> baton.wire.v1.PlannedMove
-	18,  // 177: baton.wire.v1.Inherit.new_owners:type_name -> baton.wire.v1.Owner
-	18,  // 178: baton.wire.v1.BeginMigration.source:type_name -> baton.wire.v1.Owner
-	18,  // 179: baton.wire.v1.BeginMigration.target:type_name -> baton.wire.v1.Owner
-	2,   // 180: baton.wire.v1.BeginMigration.reason:type_name -> baton.wire.v1.Reason
-	84,  // 181: baton.wire.v1.BeginMigration.metadata:type_name -> baton.wire.v1.Label
-	86,  // 182: baton.wire.v1.CommitPivot.batch:type_name -> baton.wire.v1.BatchedPivot
-	18,  // 183: baton.wire.v1.MoveIdle.source:type_name -> baton.wire.v1.Owner
-	99,  // 184: baton.wire.v1.MoveIdle.moves:type_name -> baton.wire.v1.PlannedMove
-	18,  // 185: baton.wire.v1.MoveIdle.targets:type_name -> baton.wire.v1.Owner
-	18,  // 186: baton.wire.v1.Sleep.owner:type_name -> baton.wire.v1.Owner
-	18,  // 187: baton.wire.v1.ReportDisk.owner:type_name -> baton.wire.v1.Owner
-	18,  // 188: baton.wire.v1.ReportLag.owner:type_name -> baton.wire.v1.Owner
-	18,  // 189: baton.wire.v1.ReportApps.owner:type_name -> baton.wire.v1.Owner
-	18,  // 190: baton.wire.v1.ReadMarker.owner:type_name -> baton.wire.v1.Owner
-	3,   // 191: baton.wire.v1.SyncTime.decision:type_name -> baton.wire.v1.JumpDecision
-	4,   // 192: baton.wire.v1.StartJob.kind:type_name -> baton.wire.v1.JobKind
-	99,  // 193: baton.wire.v1.StartJob.plan:type_name -> baton.wire.v1.PlannedMove
-	18,  // 194: baton.wire.v1.StartJob.targets:type_name -> baton.wire.v1.Owner
-	98,  // 195: baton.wire.v1.StartJob.pace:type_name -> baton.wire.v1.Pace
-	6,   // 196: baton.wire.v1.StartJob.placement:type_name -> baton.wire.v1.Placement
-	5,   // 197: baton.wire.v1.UpdateJob.state:type_name -> baton.wire.v1.JobState
-	98,  // 198: baton.wire.v1.UpdateJob.pace:type_name -> baton.wire.v1.Pace
-	5,   // 199: baton.wire.v1.EndJob.state:type_name -> baton.wire.v1.JobState
-	220, // 200: baton.wire.v1.EndJob.code:type_name -> baton.wire.v1.Code
-	126, // 201: baton.wire.v1.MakeJoinToken.maker:type_name -> baton.wire.v1.Maker
-	108, // 202: baton.wire.v1.KeyWrite.ops:type_name -> baton.wire.v1.KeyOp
-	8,   // 203: baton.wire.v1.KeyOp.kind:type_name -> baton.wire.v1.KeyOpKind
-	220, // 204: baton.wire.v1.KeyReply.code:type_name -> baton.wire.v1.Code
-	109, // 205: baton.wire.v1.KeyReply.items:type_name -> baton.wire.v1.KeyReply
-	109, // 206: baton.wire.v1.KeyAnswer.replies:type_name -> baton.wire.v1.KeyReply
-	113, // 207: baton.wire.v1.KeyHistory.removals:type_name -> baton.wire.v1.KeyRemoval
-	115, // 208: baton.wire.v1.KeyWriter.answers:type_name -> baton.wire.v1.KeyAnswered
-	110, // 209: baton.wire.v1.KeyAnswered.answer:type_name -> baton.wire.v1.KeyAnswer
-	120, // 210: baton.wire.v1.SetLimits.identity_quota:type_name -> baton.wire.v1.Quota
-	120, // 211: baton.wire.v1.SetLimits.address_quota:type_name -> baton.wire.v1.Quota
-	121, // 212: baton.wire.v1.SetLimits.key_quota:type_name -> baton.wire.v1.KeyQuota
-	119, // 213: baton.wire.v1.SetLimits.tuning:type_name -> baton.wire.v1.Tuning
-	117, // 214: baton.wire.v1.SetLimits.access:type_name -> baton.wire.v1.AccessRules
-	126, // 215: baton.wire.v1.SetLimits.maker:type_name -> baton.wire.v1.Maker
-	118, // 216: baton.wire.v1.AccessRules.rules:type_name -> baton.wire.v1.AccessRule
-	9,   // 217: baton.wire.v1.APIToken.role:type_name -> baton.wire.v1.TokenRole
-	223, // 218: baton.wire.v1.APIToken.permission:type_name -> baton.wire.v1.Permission
-	120, // 219: baton.wire.v1.APIToken.quota:type_name -> baton.wire.v1.Quota
-	124, // 220: baton.wire.v1.CreateAPIToken.token:type_name -> baton.wire.v1.APIToken
-	126, // 221: baton.wire.v1.CreateAPIToken.maker:type_name -> baton.wire.v1.Maker
-	128, // 222: baton.wire.v1.Trust.credentials:type_name -> baton.wire.v1.Credential
-	129, // 223: baton.wire.v1.Trust.succession:type_name -> baton.wire.v1.Succession
-	130, // 224: baton.wire.v1.Succession.sealed:type_name -> baton.wire.v1.SealedKeys
-	132, // 225: baton.wire.v1.BackupPolicy.makers:type_name -> baton.wire.v1.BackupMakers
-	133, // 226: baton.wire.v1.BackupPolicy.pause:type_name -> baton.wire.v1.BackupPause
-	131, // 227: baton.wire.v1.SetBackupPolicy.policy:type_name -> baton.wire.v1.BackupPolicy
-	126, // 228: baton.wire.v1.SetBackupPolicy.maker:type_name -> baton.wire.v1.Maker
-	136, // 229: baton.wire.v1.ArchiveProgress.manifest:type_name -> baton.wire.v1.ArchiveManifest
-	142, // 230: baton.wire.v1.ArchiveManifest.bases:type_name -> baton.wire.v1.ArchivedFile
-	142, // 231: baton.wire.v1.ArchiveManifest.runs:type_name -> baton.wire.v1.ArchivedFile
-	137, // 232: baton.wire.v1.ArchiveManifest.losses:type_name -> baton.wire.v1.ArchiveSpan
-	138, // 233: baton.wire.v1.ArchiveManifest.clock:type_name -> baton.wire.v1.ArchiveClock
-	139, // 234: baton.wire.v1.ArchiveClock.doubts:type_name -> baton.wire.v1.TimeDoubt
-	139, // 235: baton.wire.v1.ArchiveClock.open:type_name -> baton.wire.v1.TimeDoubt
-	137, // 236: baton.wire.v1.ArchiveInspection.losses:type_name -> baton.wire.v1.ArchiveSpan
-	142, // 237: baton.wire.v1.NoteArchive.segment:type_name -> baton.wire.v1.ArchivedFile
-	142, // 238: baton.wire.v1.NoteArchive.base:type_name -> baton.wire.v1.ArchivedFile
-	136, // 239: baton.wire.v1.NoteArchive.manifest:type_name -> baton.wire.v1.ArchiveManifest
-	140, // 240: baton.wire.v1.NoteArchive.inspection:type_name -> baton.wire.v1.ArchiveInspection
-	144, // 241: baton.wire.v1.SegmentRecord.begin:type_name -> baton.wire.v1.SegmentBegin
-	145, // 242: baton.wire.v1.SegmentRecord.entry:type_name -> baton.wire.v1.SegmentEntry
-	146, // 243: baton.wire.v1.SegmentRecord.end:type_name -> baton.wire.v1.SegmentEnd
-	127, // 244: baton.wire.v1.SetTrust.trust:type_name -> baton.wire.v1.Trust
-	148, // 245: baton.wire.v1.SetTrust.lock_out:type_name -> baton.wire.v1.LockOut
-	103, // 246: baton.wire.v1.LockOut.keys:type_name -> baton.wire.v1.RotateKeys
-	117, // 247: baton.wire.v1.LockOut.access:type_name -> baton.wire.v1.AccessRules
-	18,  // 248: baton.wire.v1.NoteRun.owner:type_name -> baton.wire.v1.Owner
-	219, // 249: baton.wire.v1.Suspects.runs:type_name -> baton.wire.v1.Suspects.Run
-	18,  // 250: baton.wire.v1.ClusterRow.low_disks:type_name -> baton.wire.v1.Owner
-	161, // 251: baton.wire.v1.ClusterRow.keys:type_name -> baton.wire.v1.KeyGeneration
-	158, // 252: baton.wire.v1.ClusterRow.acts:type_name -> baton.wire.v1.OperatorAct
-	120, // 253: baton.wire.v1.ClusterRow.identity_quota:type_name -> baton.wire.v1.Quota
-	120, // 254: baton.wire.v1.ClusterRow.address_quota:type_name -> baton.wire.v1.Quota
-	156, // 255: baton.wire.v1.ClusterRow.wall_clock:type_name -> baton.wire.v1.WallClock
-	119, // 256: baton.wire.v1.ClusterRow.tuning:type_name -> baton.wire.v1.Tuning
-	117, // 257: baton.wire.v1.ClusterRow.access:type_name -> baton.wire.v1.AccessRules
-	157, // 258: baton.wire.v1.WallClock.jumps:type_name -> baton.wire.v1.TimeJump
-	160, // 259: baton.wire.v1.JoinToken.uses:type_name -> baton.wire.v1.JoinTokenUse
-	19,  // 260: baton.wire.v1.WorkerRow.endpoint:type_name -> baton.wire.v1.Endpoint
-	0,   // 261: baton.wire.v1.WorkerRow.state:type_name -> baton.wire.v1.WorkerState
-	23,  // 262: baton.wire.v1.WorkerRow.place:type_name -> baton.wire.v1.Place
-	38,  // 263: baton.wire.v1.CachedReply.reply:type_name -> baton.wire.v1.Reply
-	164, // 264: baton.wire.v1.ClientWindow.replies:type_name -> baton.wire.v1.CachedReply
-	18,  // 265: baton.wire.v1.OwnerChange.owner:type_name -> baton.wire.v1.Owner
-	18,  // 266: baton.wire.v1.SessionRow.owner:type_name -> baton.wire.v1.Owner
-	163, // 267: baton.wire.v1.SessionRow.attachments:type_name -> baton.wire.v1.Attachment
-	31,  // 268: baton.wire.v1.SessionRow.state:type_name -> baton.wire.v1.Change
-	165, // 269: baton.wire.v1.SessionRow.clients:type_name -> baton.wire.v1.ClientWindow
-	166, // 270: baton.wire.v1.SessionRow.outbox:type_name -> baton.wire.v1.Push
-	167, // 271: baton.wire.v1.SessionRow.history:type_name -> baton.wire.v1.OwnerChange
-	55,  // 272: baton.wire.v1.SessionRow.timers:type_name -> baton.wire.v1.Timer
-	52,  // 273: baton.wire.v1.SessionRow.members:type_name -> baton.wire.v1.Member
-	17,  // 274: baton.wire.v1.SessionRow.expulsions:type_name -> baton.wire.v1.Expulsions
-	44,  // 275: baton.wire.v1.SessionRow.listing:type_name -> baton.wire.v1.Listing
-	32,  // 276: baton.wire.v1.SessionRow.collections:type_name -> baton.wire.v1.Collection
-	18,  // 277: baton.wire.v1.Migration.source:type_name -> baton.wire.v1.Owner
-	18,  // 278: baton.wire.v1.Migration.target:type_name -> baton.wire.v1.Owner
-	10,  // 279: baton.wire.v1.Migration.phase:type_name -> baton.wire.v1.Phase
-	2,   // 280: baton.wire.v1.Migration.reason:type_name -> baton.wire.v1.Reason
-	84,  // 281: baton.wire.v1.Migration.metadata:type_name -> baton.wire.v1.Label
-	4,   // 282: baton.wire.v1.Job.kind:type_name -> baton.wire.v1.JobKind
-	5,   // 283: baton.wire.v1.Job.state:type_name -> baton.wire.v1.JobState
-	98,  // 284: baton.wire.v1.Job.pace:type_name -> baton.wire.v1.Pace
-	6,   // 285: baton.wire.v1.Job.placement:type_name -> baton.wire.v1.Placement
-	220, // 286: baton.wire.v1.Job.code:type_name -> baton.wire.v1.Code
-	171, // 287: baton.wire.v1.Job.pauses:type_name -> baton.wire.v1.PauseBucket
-	99,  // 288: baton.wire.v1.Job.plan:type_name -> baton.wire.v1.PlannedMove
-	18,  // 289: baton.wire.v1.Job.targets:type_name -> baton.wire.v1.Owner
-	220, // 290: baton.wire.v1.Closed.why:type_name -> baton.wire.v1.Code
-	176, // 291: baton.wire.v1.SnapshotRecord.begin:type_name -> baton.wire.v1.SnapshotBegin
-	174, // 292: baton.wire.v1.SnapshotRecord.row:type_name -> baton.wire.v1.Row
-	121, // 293: baton.wire.v1.SnapshotRecord.key_quota:type_name -> baton.wire.v1.KeyQuota
-	114, // 294: baton.wire.v1.SnapshotRecord.key_writer:type_name -> baton.wire.v1.KeyWriter
-	112, // 295: baton.wire.v1.SnapshotRecord.key_history:type_name -> baton.wire.v1.KeyHistory
-	111, // 296: baton.wire.v1.SnapshotRecord.key:type_name -> baton.wire.v1.KeyRow
-	177, // 297: baton.wire.v1.SnapshotRecord.end:type_name -> baton.wire.v1.SnapshotEnd
-	11,  // 298: baton.wire.v1.CellMember.state:type_name -> baton.wire.v1.CellState
-	180, // 299: baton.wire.v1.CellList.members:type_name -> baton.wire.v1.CellMember
-	178, // 300: baton.wire.v1.CellRecord.slots:type_name -> baton.wire.v1.SlotRange
-	179, // 301: baton.wire.v1.CellRecord.outgoing:type_name -> baton.wire.v1.Handoff
-	179, // 302: baton.wire.v1.CellRecord.incoming:type_name -> baton.wire.v1.Handoff
-	181, // 303: baton.wire.v1.CellRecord.cells:type_name -> baton.wire.v1.CellList
-	178, // 304: baton.wire.v1.CellRecord.given:type_name -> baton.wire.v1.SlotRange
-	187, // 305: baton.wire.v1.CellRecord.received:type_name -> baton.wire.v1.CellLink
-	162, // 306: baton.wire.v1.CellRecord.workers:type_name -> baton.wire.v1.WorkerRow
-	183, // 307: baton.wire.v1.CellRecord.settings:type_name -> baton.wire.v1.Settings
-	161, // 308: baton.wire.v1.Settings.keys:type_name -> baton.wire.v1.KeyGeneration
-	124, // 309: baton.wire.v1.Settings.api_tokens:type_name -> baton.wire.v1.APIToken
-	127, // 310: baton.wire.v1.Settings.trust:type_name -> baton.wire.v1.Trust
-	120, // 311: baton.wire.v1.Settings.identity_quota:type_name -> baton.wire.v1.Quota
-	120, // 312: baton.wire.v1.Settings.address_quota:type_name -> baton.wire.v1.Quota
-	121, // 313: baton.wire.v1.Settings.key_quotas:type_name -> baton.wire.v1.KeyQuota
-	119, // 314: baton.wire.v1.Settings.tuning:type_name -> baton.wire.v1.Tuning
-	117, // 315: baton.wire.v1.Settings.access:type_name -> baton.wire.v1.AccessRules
-	131, // 316: baton.wire.v1.Settings.backup_policy:type_name -> baton.wire.v1.BackupPolicy
-	173, // 317: baton.wire.v1.RevocationRange.revocations:type_name -> baton.wire.v1.Revocation
-	182, // 318: baton.wire.v1.CellRow.record:type_name -> baton.wire.v1.CellRecord
-	207, // 319: baton.wire.v1.CellRow.ceded:type_name -> baton.wire.v1.OwnSlots
-	186, // 320: baton.wire.v1.CellRow.recovery:type_name -> baton.wire.v1.CellRecovery
-	188, // 321: baton.wire.v1.CellLink.batch:type_name -> baton.wire.v1.MessageRef
-	189, // 322: baton.wire.v1.CellLink.receipts:type_name -> baton.wire.v1.Receipt
-	220, // 323: baton.wire.v1.Receipt.code:type_name -> baton.wire.v1.Code
-	50,  // 324: baton.wire.v1.Parcel.inbox:type_name -> baton.wire.v1.Message
-	50,  // 325: baton.wire.v1.Parcel.outgoing:type_name -> baton.wire.v1.Message
-	173, // 326: baton.wire.v1.Parcel.revocations:type_name -> baton.wire.v1.Revocation
-	18,  // 327: baton.wire.v1.Parcel.target:type_name -> baton.wire.v1.Owner
-	174, // 328: baton.wire.v1.ParcelPage.rows:type_name -> baton.wire.v1.Row
-	174, // 329: baton.wire.v1.ItemPiece.rows:type_name -> baton.wire.v1.Row
-	179, // 330: baton.wire.v1.CopyItems.handoff:type_name -> baton.wire.v1.Handoff
-	179, // 331: baton.wire.v1.ExportUnowned.handoff:type_name -> baton.wire.v1.Handoff
-	11,  // 332: baton.wire.v1.SetCellState.state:type_name -> baton.wire.v1.CellState
-	182, // 333: baton.wire.v1.CopyRoster.records:type_name -> baton.wire.v1.CellRecord
-	184, // 334: baton.wire.v1.CopyRoster.revocations:type_name -> baton.wire.v1.RevocationRange
-	179, // 335: baton.wire.v1.ExpectSlots.handoff:type_name -> baton.wire.v1.Handoff
-	179, // 336: baton.wire.v1.OfferSlots.handoff:type_name -> baton.wire.v1.Handoff
-	179, // 337: baton.wire.v1.ImportSessions.handoff:type_name -> baton.wire.v1.Handoff
-	195, // 338: baton.wire.v1.ImportSessions.roster:type_name -> baton.wire.v1.CellVersion
-	190, // 339: baton.wire.v1.ImportSessions.parcels:type_name -> baton.wire.v1.Parcel
-	191, // 340: baton.wire.v1.ImportSessions.pages:type_name -> baton.wire.v1.ParcelPage
-	174, // 341: baton.wire.v1.ImportSessions.rows:type_name -> baton.wire.v1.Row
-	173, // 342: baton.wire.v1.ImportSessions.revocations:type_name -> baton.wire.v1.Revocation
-	192, // 343: baton.wire.v1.ImportSessions.pieces:type_name -> baton.wire.v1.ItemPiece
-	179, // 344: baton.wire.v1.CedeSlots.handoff:type_name -> baton.wire.v1.Handoff
-	179, // 345: baton.wire.v1.OwnSlots.handoff:type_name -> baton.wire.v1.Handoff
-	179, // 346: baton.wire.v1.ForgetSlots.handoff:type_name -> baton.wire.v1.Handoff
-	50,  // 347: baton.wire.v1.DeliverMessages.messages:type_name -> baton.wire.v1.Message
-	189, // 348: baton.wire.v1.SettleMessages.receipts:type_name -> baton.wire.v1.Receipt
-	182, // 349: baton.wire.v1.CellReport.record:type_name -> baton.wire.v1.CellRecord
-	187, // 350: baton.wire.v1.CellReport.link:type_name -> baton.wire.v1.CellLink
-	213, // 351: baton.wire.v1.ReconcileCell.reports:type_name -> baton.wire.v1.CellReport
-	182, // 352: baton.wire.v1.ReconcileCell.former:type_name -> baton.wire.v1.CellRecord
-	353, // [353:353] is the sub-list for method output_type
-	353, // [353:353] is the sub-list for method input_type
-	353, // [353:353] is the sub-list for extension type_name
-	353, // [353:353] is the sub-list for extension extendee
-	0,   // [0:353] is the sub-list for field type_name
+	219, // 79: baton.wire.v1.Command.resolve_dead_letter:type_name -> baton.wire.v1.ResolveDeadLetter
+	221, // 80: baton.wire.v1.Result.code:type_name -> baton.wire.v1.Code
+	38,  // 81: baton.wire.v1.Result.reply:type_name -> baton.wire.v1.Reply
+	168, // 82: baton.wire.v1.Result.row:type_name -> baton.wire.v1.SessionRow
+	169, // 83: baton.wire.v1.Result.migration:type_name -> baton.wire.v1.Migration
+	15,  // 84: baton.wire.v1.Result.batch:type_name -> baton.wire.v1.Result
+	16,  // 85: baton.wire.v1.Result.location:type_name -> baton.wire.v1.Location
+	170, // 86: baton.wire.v1.Result.job:type_name -> baton.wire.v1.Job
+	110, // 87: baton.wire.v1.Result.keys:type_name -> baton.wire.v1.KeyAnswer
+	189, // 88: baton.wire.v1.Result.receipts:type_name -> baton.wire.v1.Receipt
+	18,  // 89: baton.wire.v1.Location.owner:type_name -> baton.wire.v1.Owner
+	19,  // 90: baton.wire.v1.Location.endpoint:type_name -> baton.wire.v1.Endpoint
+	221, // 91: baton.wire.v1.Location.gone:type_name -> baton.wire.v1.Code
+	17,  // 92: baton.wire.v1.Location.expulsions:type_name -> baton.wire.v1.Expulsions
+	196, // 93: baton.wire.v1.InitCluster.cell:type_name -> baton.wire.v1.NewCell
+	19,  // 94: baton.wire.v1.RegisterWorker.endpoint:type_name -> baton.wire.v1.Endpoint
+	23,  // 95: baton.wire.v1.RegisterWorker.place:type_name -> baton.wire.v1.Place
+	0,   // 96: baton.wire.v1.SetWorkerState.state:type_name -> baton.wire.v1.WorkerState
+	18,  // 97: baton.wire.v1.OpenSession.owner:type_name -> baton.wire.v1.Owner
+	79,  // 98: baton.wire.v1.OpenSession.keys:type_name -> baton.wire.v1.OpenKeys
+	18,  // 99: baton.wire.v1.Attach.owner:type_name -> baton.wire.v1.Owner
+	222, // 100: baton.wire.v1.Attach.login:type_name -> baton.wire.v1.Login
+	18,  // 101: baton.wire.v1.Detach.owner:type_name -> baton.wire.v1.Owner
+	18,  // 102: baton.wire.v1.Claim.owner:type_name -> baton.wire.v1.Owner
+	34,  // 103: baton.wire.v1.CollectionChange.items:type_name -> baton.wire.v1.ItemChange
+	35,  // 104: baton.wire.v1.ItemChange.replaced:type_name -> baton.wire.v1.Replaced
+	58,  // 105: baton.wire.v1.Read.attempt:type_name -> baton.wire.v1.AttemptRef
+	31,  // 106: baton.wire.v1.Page.items:type_name -> baton.wire.v1.Change
+	32,  // 107: baton.wire.v1.Page.collections:type_name -> baton.wire.v1.Collection
+	221, // 108: baton.wire.v1.Reply.code:type_name -> baton.wire.v1.Code
+	18,  // 109: baton.wire.v1.Write.owner:type_name -> baton.wire.v1.Owner
+	45,  // 110: baton.wire.v1.Write.client:type_name -> baton.wire.v1.ClientOrigin
+	46,  // 111: baton.wire.v1.Write.node:type_name -> baton.wire.v1.NodeOrigin
+	47,  // 112: baton.wire.v1.Write.timer:type_name -> baton.wire.v1.TimerOrigin
+	48,  // 113: baton.wire.v1.Write.delivery:type_name -> baton.wire.v1.Delivery
+	49,  // 114: baton.wire.v1.Write.hook:type_name -> baton.wire.v1.HookOrigin
+	41,  // 115: baton.wire.v1.Write.unowned:type_name -> baton.wire.v1.UnownedOrigin
+	38,  // 116: baton.wire.v1.Write.reply:type_name -> baton.wire.v1.Reply
+	31,  // 117: baton.wire.v1.Write.changes:type_name -> baton.wire.v1.Change
+	56,  // 118: baton.wire.v1.Write.timers:type_name -> baton.wire.v1.TimerChange
+	50,  // 119: baton.wire.v1.Write.sends:type_name -> baton.wire.v1.Message
+	53,  // 120: baton.wire.v1.Write.members:type_name -> baton.wire.v1.MemberChange
+	33,  // 121: baton.wire.v1.Write.collections:type_name -> baton.wire.v1.CollectionChange
+	44,  // 122: baton.wire.v1.Write.listing:type_name -> baton.wire.v1.Listing
+	43,  // 123: baton.wire.v1.Write.attributes:type_name -> baton.wire.v1.SessionAttributes
+	39,  // 124: baton.wire.v1.UnownedOrigin.record:type_name -> baton.wire.v1.KeyedCall
+	42,  // 125: baton.wire.v1.UnownedOrigin.open:type_name -> baton.wire.v1.UnownedOpen
+	18,  // 126: baton.wire.v1.NodeOrigin.caller:type_name -> baton.wire.v1.Owner
+	39,  // 127: baton.wire.v1.NodeOrigin.record:type_name -> baton.wire.v1.KeyedCall
+	58,  // 128: baton.wire.v1.NodeOrigin.report:type_name -> baton.wire.v1.AttemptRef
+	54,  // 129: baton.wire.v1.TimerOrigin.id:type_name -> baton.wire.v1.TimerID
+	221, // 130: baton.wire.v1.Delivery.failure:type_name -> baton.wire.v1.Code
+	221, // 131: baton.wire.v1.Message.failure:type_name -> baton.wire.v1.Code
+	51,  // 132: baton.wire.v1.Message.open:type_name -> baton.wire.v1.MessageOpen
+	52,  // 133: baton.wire.v1.MemberChange.member:type_name -> baton.wire.v1.Member
+	1,   // 134: baton.wire.v1.TimerID.kind:type_name -> baton.wire.v1.TimerKind
+	54,  // 135: baton.wire.v1.Timer.id:type_name -> baton.wire.v1.TimerID
+	59,  // 136: baton.wire.v1.Timer.state:type_name -> baton.wire.v1.TimerState
+	57,  // 137: baton.wire.v1.Timer.attempt:type_name -> baton.wire.v1.Attempt
+	54,  // 138: baton.wire.v1.TimerChange.id:type_name -> baton.wire.v1.TimerID
+	59,  // 139: baton.wire.v1.TimerChange.state:type_name -> baton.wire.v1.TimerState
+	57,  // 140: baton.wire.v1.TimerChange.attempt:type_name -> baton.wire.v1.Attempt
+	18,  // 141: baton.wire.v1.Attempt.runner:type_name -> baton.wire.v1.Owner
+	54,  // 142: baton.wire.v1.AttemptRef.task:type_name -> baton.wire.v1.TimerID
+	38,  // 143: baton.wire.v1.TimerState.failure:type_name -> baton.wire.v1.Reply
+	62,  // 144: baton.wire.v1.TimerState.kept:type_name -> baton.wire.v1.FailedWork
+	60,  // 145: baton.wire.v1.TimerState.stream:type_name -> baton.wire.v1.StreamRecord
+	38,  // 146: baton.wire.v1.TimerState.result:type_name -> baton.wire.v1.Reply
+	61,  // 147: baton.wire.v1.TimerState.losses:type_name -> baton.wire.v1.TaskLosses
+	223, // 148: baton.wire.v1.StreamRecord.end:type_name -> baton.wire.v1.StreamEnd
+	38,  // 149: baton.wire.v1.FailedWork.error:type_name -> baton.wire.v1.Reply
+	54,  // 150: baton.wire.v1.ResolveFailure.timer:type_name -> baton.wire.v1.TimerID
+	12,  // 151: baton.wire.v1.ResolveFailure.step:type_name -> baton.wire.v1.ResolveFailure.Step
+	58,  // 152: baton.wire.v1.TaskReport.attempt:type_name -> baton.wire.v1.AttemptRef
+	38,  // 153: baton.wire.v1.TaskReport.result:type_name -> baton.wire.v1.Reply
+	61,  // 154: baton.wire.v1.TaskReport.losses:type_name -> baton.wire.v1.TaskLosses
+	66,  // 155: baton.wire.v1.TaskReport.stream_sends:type_name -> baton.wire.v1.StreamSend
+	65,  // 156: baton.wire.v1.TaskReport.steps:type_name -> baton.wire.v1.StepReport
+	31,  // 157: baton.wire.v1.StepReport.outcomes:type_name -> baton.wire.v1.Change
+	62,  // 158: baton.wire.v1.StepReport.hold:type_name -> baton.wire.v1.FailedWork
+	58,  // 159: baton.wire.v1.TaskCall.attempt:type_name -> baton.wire.v1.AttemptRef
+	64,  // 160: baton.wire.v1.TaskCall.step:type_name -> baton.wire.v1.TaskReport
+	18,  // 161: baton.wire.v1.Cancel.owner:type_name -> baton.wire.v1.Owner
+	18,  // 162: baton.wire.v1.Ack.owner:type_name -> baton.wire.v1.Owner
+	18,  // 163: baton.wire.v1.CloseSession.owner:type_name -> baton.wire.v1.Owner
+	39,  // 164: baton.wire.v1.CloseSession.key:type_name -> baton.wire.v1.KeyedCall
+	39,  // 165: baton.wire.v1.CloseUnowned.key:type_name -> baton.wire.v1.KeyedCall
+	76,  // 166: baton.wire.v1.StageRestore.page:type_name -> baton.wire.v1.RestorePage
+	31,  // 167: baton.wire.v1.RestorePage.keys:type_name -> baton.wire.v1.Change
+	56,  // 168: baton.wire.v1.RestorePage.timers:type_name -> baton.wire.v1.TimerChange
+	33,  // 169: baton.wire.v1.RestorePage.collection:type_name -> baton.wire.v1.CollectionChange
+	44,  // 170: baton.wire.v1.RestorePage.listing:type_name -> baton.wire.v1.Listing
+	173, // 171: baton.wire.v1.EndRestore.revocations:type_name -> baton.wire.v1.Revocation
+	39,  // 172: baton.wire.v1.RecordRefusal.key:type_name -> baton.wire.v1.KeyedCall
+	221, // 173: baton.wire.v1.RecordRefusal.code:type_name -> baton.wire.v1.Code
+	39,  // 174: baton.wire.v1.OpenKeys.own:type_name -> baton.wire.v1.KeyedCall
+	39,  // 175: baton.wire.v1.OpenKeys.call:type_name -> baton.wire.v1.KeyedCall
+	18,  // 176: baton.wire.v1.Assign.owner:type_name -> baton.wire.v1.Owner
+	99,  // 177: baton.wire.v1.Inherit.sessions:type_name -> baton.wire.v1.PlannedMove
+	18,  // 178: baton.wire.v1.Inherit.new_owners:type_name -> baton.wire.v1.Owner
+	18,  // 179: baton.wire.v1.BeginMigration.source:type_name -> baton.wire.v1.Owner
+	18,  // 180: baton.wire.v1.BeginMigration.target:type_name -> baton.wire.v1.Owner
+	2,   // 181: baton.wire.v1.BeginMigration.reason:type_name -> baton.wire.v1.Reason
+	84,  // 182: baton.wire.v1.BeginMigration.metadata:type_name -> baton.wire.v1.Label
+	86,  // 183: baton.wire.v1.CommitPivot.batch:type_name -> baton.wire.v1.BatchedPivot
+	18,  // 184: baton.wire.v1.MoveIdle.source:type_name -> baton.wire.v1.Owner
+	99,  // 185: baton.wire.v1.MoveIdle.moves:type_name -> baton.wire.v1.PlannedMove
+	18,  // 186: baton.wire.v1.MoveIdle.targets:type_name -> baton.wire.v1.Owner
+	18,  // 187: baton.wire.v1.Sleep.owner:type_name -> baton.wire.v1.Owner
+	18,  // 188: baton.wire.v1.ReportDisk.owner:type_name -> baton.wire.v1.Owner
+	18,  // 189: baton.wire.v1.ReportLag.owner:type_name -> baton.wire.v1.Owner
+	18,  // 190: baton.wire.v1.ReportApps.owner:type_name -> baton.wire.v1.Owner
+	18,  // 191: baton.wire.v1.ReadMarker.owner:type_name -> baton.wire.v1.Owner
+	3,   // 192: baton.wire.v1.SyncTime.decision:type_name -> baton.wire.v1.JumpDecision
+	4,   // 193: baton.wire.v1.StartJob.kind:type_name -> baton.wire.v1.JobKind
+	99,  // 194: baton.wire.v1.StartJob.plan:type_name -> baton.wire.v1.PlannedMove
+	18,  // 195: baton.wire.v1.StartJob.targets:type_name -> baton.wire.v1.Owner
+	98,  // 196: baton.wire.v1.StartJob.pace:type_name -> baton.wire.v1.Pace
+	6,   // 197: baton.wire.v1.StartJob.placement:type_name -> baton.wire.v1.Placement
+	5,   // 198: baton.wire.v1.UpdateJob.state:type_name -> baton.wire.v1.JobState
+	98,  // 199: baton.wire.v1.UpdateJob.pace:type_name -> baton.wire.v1.Pace
+	5,   // 200: baton.wire.v1.EndJob.state:type_name -> baton.wire.v1.JobState
+	221, // 201: baton.wire.v1.EndJob.code:type_name -> baton.wire.v1.Code
+	126, // 202: baton.wire.v1.MakeJoinToken.maker:type_name -> baton.wire.v1.Maker
+	108, // 203: baton.wire.v1.KeyWrite.ops:type_name -> baton.wire.v1.KeyOp
+	8,   // 204: baton.wire.v1.KeyOp.kind:type_name -> baton.wire.v1.KeyOpKind
+	221, // 205: baton.wire.v1.KeyReply.code:type_name -> baton.wire.v1.Code
+	109, // 206: baton.wire.v1.KeyReply.items:type_name -> baton.wire.v1.KeyReply
+	109, // 207: baton.wire.v1.KeyAnswer.replies:type_name -> baton.wire.v1.KeyReply
+	113, // 208: baton.wire.v1.KeyHistory.removals:type_name -> baton.wire.v1.KeyRemoval
+	115, // 209: baton.wire.v1.KeyWriter.answers:type_name -> baton.wire.v1.KeyAnswered
+	110, // 210: baton.wire.v1.KeyAnswered.answer:type_name -> baton.wire.v1.KeyAnswer
+	120, // 211: baton.wire.v1.SetLimits.identity_quota:type_name -> baton.wire.v1.Quota
+	120, // 212: baton.wire.v1.SetLimits.address_quota:type_name -> baton.wire.v1.Quota
+	121, // 213: baton.wire.v1.SetLimits.key_quota:type_name -> baton.wire.v1.KeyQuota
+	119, // 214: baton.wire.v1.SetLimits.tuning:type_name -> baton.wire.v1.Tuning
+	117, // 215: baton.wire.v1.SetLimits.access:type_name -> baton.wire.v1.AccessRules
+	126, // 216: baton.wire.v1.SetLimits.maker:type_name -> baton.wire.v1.Maker
+	118, // 217: baton.wire.v1.AccessRules.rules:type_name -> baton.wire.v1.AccessRule
+	9,   // 218: baton.wire.v1.APIToken.role:type_name -> baton.wire.v1.TokenRole
+	224, // 219: baton.wire.v1.APIToken.permission:type_name -> baton.wire.v1.Permission
+	120, // 220: baton.wire.v1.APIToken.quota:type_name -> baton.wire.v1.Quota
+	124, // 221: baton.wire.v1.CreateAPIToken.token:type_name -> baton.wire.v1.APIToken
+	126, // 222: baton.wire.v1.CreateAPIToken.maker:type_name -> baton.wire.v1.Maker
+	128, // 223: baton.wire.v1.Trust.credentials:type_name -> baton.wire.v1.Credential
+	129, // 224: baton.wire.v1.Trust.succession:type_name -> baton.wire.v1.Succession
+	130, // 225: baton.wire.v1.Succession.sealed:type_name -> baton.wire.v1.SealedKeys
+	132, // 226: baton.wire.v1.BackupPolicy.makers:type_name -> baton.wire.v1.BackupMakers
+	133, // 227: baton.wire.v1.BackupPolicy.pause:type_name -> baton.wire.v1.BackupPause
+	131, // 228: baton.wire.v1.SetBackupPolicy.policy:type_name -> baton.wire.v1.BackupPolicy
+	126, // 229: baton.wire.v1.SetBackupPolicy.maker:type_name -> baton.wire.v1.Maker
+	136, // 230: baton.wire.v1.ArchiveProgress.manifest:type_name -> baton.wire.v1.ArchiveManifest
+	142, // 231: baton.wire.v1.ArchiveManifest.bases:type_name -> baton.wire.v1.ArchivedFile
+	142, // 232: baton.wire.v1.ArchiveManifest.runs:type_name -> baton.wire.v1.ArchivedFile
+	137, // 233: baton.wire.v1.ArchiveManifest.losses:type_name -> baton.wire.v1.ArchiveSpan
+	138, // 234: baton.wire.v1.ArchiveManifest.clock:type_name -> baton.wire.v1.ArchiveClock
+	139, // 235: baton.wire.v1.ArchiveClock.doubts:type_name -> baton.wire.v1.TimeDoubt
+	139, // 236: baton.wire.v1.ArchiveClock.open:type_name -> baton.wire.v1.TimeDoubt
+	137, // 237: baton.wire.v1.ArchiveInspection.losses:type_name -> baton.wire.v1.ArchiveSpan
+	142, // 238: baton.wire.v1.NoteArchive.segment:type_name -> baton.wire.v1.ArchivedFile
+	142, // 239: baton.wire.v1.NoteArchive.base:type_name -> baton.wire.v1.ArchivedFile
+	136, // 240: baton.wire.v1.NoteArchive.manifest:type_name -> baton.wire.v1.ArchiveManifest
+	140, // 241: baton.wire.v1.NoteArchive.inspection:type_name -> baton.wire.v1.ArchiveInspection
+	144, // 242: baton.wire.v1.SegmentRecord.begin:type_name -> baton.wire.v1.SegmentBegin
+	145, // 243: baton.wire.v1.SegmentRecord.entry:type_name -> baton.wire.v1.SegmentEntry
+	146, // 244: baton.wire.v1.SegmentRecord.end:type_name -> baton.wire.v1.SegmentEnd
+	127, // 245: baton.wire.v1.SetTrust.trust:type_name -> baton.wire.v1.Trust
+	148, // 246: baton.wire.v1.SetTrust.lock_out:type_name -> baton.wire.v1.LockOut
+	103, // 247: baton.wire.v1.LockOut.keys:type_name -> baton.wire.v1.RotateKeys
+	117, // 248: baton.wire.v1.LockOut.access:type_name -> baton.wire.v1.AccessRules
+	18,  // 249: baton.wire.v1.NoteRun.owner:type_name -> baton.wire.v1.Owner
+	220, // 250: baton.wire.v1.Suspects.runs:type_name -> baton.wire.v1.Suspects.Run
+	18,  // 251: baton.wire.v1.ClusterRow.low_disks:type_name -> baton.wire.v1.Owner
+	161, // 252: baton.wire.v1.ClusterRow.keys:type_name -> baton.wire.v1.KeyGeneration
+	158, // 253: baton.wire.v1.ClusterRow.acts:type_name -> baton.wire.v1.OperatorAct
+	120, // 254: baton.wire.v1.ClusterRow.identity_quota:type_name -> baton.wire.v1.Quota
+	120, // 255: baton.wire.v1.ClusterRow.address_quota:type_name -> baton.wire.v1.Quota
+	156, // 256: baton.wire.v1.ClusterRow.wall_clock:type_name -> baton.wire.v1.WallClock
+	119, // 257: baton.wire.v1.ClusterRow.tuning:type_name -> baton.wire.v1.Tuning
+	117, // 258: baton.wire.v1.ClusterRow.access:type_name -> baton.wire.v1.AccessRules
+	157, // 259: baton.wire.v1.WallClock.jumps:type_name -> baton.wire.v1.TimeJump
+	160, // 260: baton.wire.v1.JoinToken.uses:type_name -> baton.wire.v1.JoinTokenUse
+	19,  // 261: baton.wire.v1.WorkerRow.endpoint:type_name -> baton.wire.v1.Endpoint
+	0,   // 262: baton.wire.v1.WorkerRow.state:type_name -> baton.wire.v1.WorkerState
+	23,  // 263: baton.wire.v1.WorkerRow.place:type_name -> baton.wire.v1.Place
+	38,  // 264: baton.wire.v1.CachedReply.reply:type_name -> baton.wire.v1.Reply
+	164, // 265: baton.wire.v1.ClientWindow.replies:type_name -> baton.wire.v1.CachedReply
+	18,  // 266: baton.wire.v1.OwnerChange.owner:type_name -> baton.wire.v1.Owner
+	18,  // 267: baton.wire.v1.SessionRow.owner:type_name -> baton.wire.v1.Owner
+	163, // 268: baton.wire.v1.SessionRow.attachments:type_name -> baton.wire.v1.Attachment
+	31,  // 269: baton.wire.v1.SessionRow.state:type_name -> baton.wire.v1.Change
+	165, // 270: baton.wire.v1.SessionRow.clients:type_name -> baton.wire.v1.ClientWindow
+	166, // 271: baton.wire.v1.SessionRow.outbox:type_name -> baton.wire.v1.Push
+	167, // 272: baton.wire.v1.SessionRow.history:type_name -> baton.wire.v1.OwnerChange
+	55,  // 273: baton.wire.v1.SessionRow.timers:type_name -> baton.wire.v1.Timer
+	52,  // 274: baton.wire.v1.SessionRow.members:type_name -> baton.wire.v1.Member
+	17,  // 275: baton.wire.v1.SessionRow.expulsions:type_name -> baton.wire.v1.Expulsions
+	44,  // 276: baton.wire.v1.SessionRow.listing:type_name -> baton.wire.v1.Listing
+	32,  // 277: baton.wire.v1.SessionRow.collections:type_name -> baton.wire.v1.Collection
+	18,  // 278: baton.wire.v1.Migration.source:type_name -> baton.wire.v1.Owner
+	18,  // 279: baton.wire.v1.Migration.target:type_name -> baton.wire.v1.Owner
+	10,  // 280: baton.wire.v1.Migration.phase:type_name -> baton.wire.v1.Phase
+	2,   // 281: baton.wire.v1.Migration.reason:type_name -> baton.wire.v1.Reason
+	84,  // 282: baton.wire.v1.Migration.metadata:type_name -> baton.wire.v1.Label
+	4,   // 283: baton.wire.v1.Job.kind:type_name -> baton.wire.v1.JobKind
+	5,   // 284: baton.wire.v1.Job.state:type_name -> baton.wire.v1.JobState
+	98,  // 285: baton.wire.v1.Job.pace:type_name -> baton.wire.v1.Pace
+	6,   // 286: baton.wire.v1.Job.placement:type_name -> baton.wire.v1.Placement
+	221, // 287: baton.wire.v1.Job.code:type_name -> baton.wire.v1.Code
+	171, // 288: baton.wire.v1.Job.pauses:type_name -> baton.wire.v1.PauseBucket
+	99,  // 289: baton.wire.v1.Job.plan:type_name -> baton.wire.v1.PlannedMove
+	18,  // 290: baton.wire.v1.Job.targets:type_name -> baton.wire.v1.Owner
+	221, // 291: baton.wire.v1.Closed.why:type_name -> baton.wire.v1.Code
+	176, // 292: baton.wire.v1.SnapshotRecord.begin:type_name -> baton.wire.v1.SnapshotBegin
+	174, // 293: baton.wire.v1.SnapshotRecord.row:type_name -> baton.wire.v1.Row
+	121, // 294: baton.wire.v1.SnapshotRecord.key_quota:type_name -> baton.wire.v1.KeyQuota
+	114, // 295: baton.wire.v1.SnapshotRecord.key_writer:type_name -> baton.wire.v1.KeyWriter
+	112, // 296: baton.wire.v1.SnapshotRecord.key_history:type_name -> baton.wire.v1.KeyHistory
+	111, // 297: baton.wire.v1.SnapshotRecord.key:type_name -> baton.wire.v1.KeyRow
+	177, // 298: baton.wire.v1.SnapshotRecord.end:type_name -> baton.wire.v1.SnapshotEnd
+	11,  // 299: baton.wire.v1.CellMember.state:type_name -> baton.wire.v1.CellState
+	180, // 300: baton.wire.v1.CellList.members:type_name -> baton.wire.v1.CellMember
+	178, // 301: baton.wire.v1.CellRecord.slots:type_name -> baton.wire.v1.SlotRange
+	179, // 302: baton.wire.v1.CellRecord.outgoing:type_name -> baton.wire.v1.Handoff
+	179, // 303: baton.wire.v1.CellRecord.incoming:type_name -> baton.wire.v1.Handoff
+	181, // 304: baton.wire.v1.CellRecord.cells:type_name -> baton.wire.v1.CellList
+	178, // 305: baton.wire.v1.CellRecord.given:type_name -> baton.wire.v1.SlotRange
+	187, // 306: baton.wire.v1.CellRecord.received:type_name -> baton.wire.v1.CellLink
+	162, // 307: baton.wire.v1.CellRecord.workers:type_name -> baton.wire.v1.WorkerRow
+	183, // 308: baton.wire.v1.CellRecord.settings:type_name -> baton.wire.v1.Settings
+	161, // 309: baton.wire.v1.Settings.keys:type_name -> baton.wire.v1.KeyGeneration
+	124, // 310: baton.wire.v1.Settings.api_tokens:type_name -> baton.wire.v1.APIToken
+	127, // 311: baton.wire.v1.Settings.trust:type_name -> baton.wire.v1.Trust
+	120, // 312: baton.wire.v1.Settings.identity_quota:type_name -> baton.wire.v1.Quota
+	120, // 313: baton.wire.v1.Settings.address_quota:type_name -> baton.wire.v1.Quota
+	121, // 314: baton.wire.v1.Settings.key_quotas:type_name -> baton.wire.v1.KeyQuota
+	119, // 315: baton.wire.v1.Settings.tuning:type_name -> baton.wire.v1.Tuning
+	117, // 316: baton.wire.v1.Settings.access:type_name -> baton.wire.v1.AccessRules
+	131, // 317: baton.wire.v1.Settings.backup_policy:type_name -> baton.wire.v1.BackupPolicy
+	173, // 318: baton.wire.v1.RevocationRange.revocations:type_name -> baton.wire.v1.Revocation
+	182, // 319: baton.wire.v1.CellRow.record:type_name -> baton.wire.v1.CellRecord
+	207, // 320: baton.wire.v1.CellRow.ceded:type_name -> baton.wire.v1.OwnSlots
+	186, // 321: baton.wire.v1.CellRow.recovery:type_name -> baton.wire.v1.CellRecovery
+	188, // 322: baton.wire.v1.CellLink.batch:type_name -> baton.wire.v1.MessageRef
+	189, // 323: baton.wire.v1.CellLink.receipts:type_name -> baton.wire.v1.Receipt
+	221, // 324: baton.wire.v1.Receipt.code:type_name -> baton.wire.v1.Code
+	50,  // 325: baton.wire.v1.Parcel.inbox:type_name -> baton.wire.v1.Message
+	50,  // 326: baton.wire.v1.Parcel.outgoing:type_name -> baton.wire.v1.Message
+	173, // 327: baton.wire.v1.Parcel.revocations:type_name -> baton.wire.v1.Revocation
+	18,  // 328: baton.wire.v1.Parcel.target:type_name -> baton.wire.v1.Owner
+	174, // 329: baton.wire.v1.ParcelPage.rows:type_name -> baton.wire.v1.Row
+	174, // 330: baton.wire.v1.ItemPiece.rows:type_name -> baton.wire.v1.Row
+	179, // 331: baton.wire.v1.CopyItems.handoff:type_name -> baton.wire.v1.Handoff
+	179, // 332: baton.wire.v1.ExportUnowned.handoff:type_name -> baton.wire.v1.Handoff
+	11,  // 333: baton.wire.v1.SetCellState.state:type_name -> baton.wire.v1.CellState
+	182, // 334: baton.wire.v1.CopyRoster.records:type_name -> baton.wire.v1.CellRecord
+	184, // 335: baton.wire.v1.CopyRoster.revocations:type_name -> baton.wire.v1.RevocationRange
+	179, // 336: baton.wire.v1.ExpectSlots.handoff:type_name -> baton.wire.v1.Handoff
+	179, // 337: baton.wire.v1.OfferSlots.handoff:type_name -> baton.wire.v1.Handoff
+	179, // 338: baton.wire.v1.ImportSessions.handoff:type_name -> baton.wire.v1.Handoff
+	195, // 339: baton.wire.v1.ImportSessions.roster:type_name -> baton.wire.v1.CellVersion
+	190, // 340: baton.wire.v1.ImportSessions.parcels:type_name -> baton.wire.v1.Parcel
+	191, // 341: baton.wire.v1.ImportSessions.pages:type_name -> baton.wire.v1.ParcelPage
+	174, // 342: baton.wire.v1.ImportSessions.rows:type_name -> baton.wire.v1.Row
+	173, // 343: baton.wire.v1.ImportSessions.revocations:type_name -> baton.wire.v1.Revocation
+	192, // 344: baton.wire.v1.ImportSessions.pieces:type_name -> baton.wire.v1.ItemPiece
+	179, // 345: baton.wire.v1.CedeSlots.handoff:type_name -> baton.wire.v1.Handoff
+	179, // 346: baton.wire.v1.OwnSlots.handoff:type_name -> baton.wire.v1.Handoff
+	179, // 347: baton.wire.v1.ForgetSlots.handoff:type_name -> baton.wire.v1.Handoff
+	50,  // 348: baton.wire.v1.DeliverMessages.messages:type_name -> baton.wire.v1.Message
+	189, // 349: baton.wire.v1.SettleMessages.receipts:type_name -> baton.wire.v1.Receipt
+	182, // 350: baton.wire.v1.CellReport.record:type_name -> baton.wire.v1.CellRecord
+	187, // 351: baton.wire.v1.CellReport.link:type_name -> baton.wire.v1.CellLink
+	213, // 352: baton.wire.v1.ReconcileCell.reports:type_name -> baton.wire.v1.CellReport
+	182, // 353: baton.wire.v1.ReconcileCell.former:type_name -> baton.wire.v1.CellRecord
+	354, // [354:354] is the sub-list for method output_type
+	354, // [354:354] is the sub-list for method input_type
+	354, // [354:354] is the sub-list for extension type_name
+	354, // [354:354] is the sub-list for extension extendee
+	0,   // [0:354] is the sub-list for field type_name
 }
 
 func init() { file_wire_log_proto_init() }
@@ -20813,6 +20959,7 @@ func file_wire_log_proto_init() {
 		(*Command_SweepErasure)(nil),
 		(*Command_RenewSession)(nil),
 		(*Command_RecordRefusal)(nil),
+		(*Command_ResolveDeadLetter)(nil),
 	}
 	file_wire_log_proto_msgTypes[27].OneofWrappers = []any{
 		(*Write_Client)(nil),
@@ -20853,7 +21000,7 @@ func file_wire_log_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_wire_log_proto_rawDesc), len(file_wire_log_proto_rawDesc)),
 			NumEnums:      13,
-			NumMessages:   207,
+			NumMessages:   208,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -1,6 +1,7 @@
 package wire
 
 import (
+	"bytes"
 	"cmp"
 	"strings"
 )
@@ -9,6 +10,38 @@ import (
 func TaskTimer(name, key string) *TimerID {
 	return &TimerID{Kind: TimerKind_TIMER_KIND_TASK, Name: name, Key: key}
 }
+
+// The names of retry timers.
+const (
+	RetryOfMessage = "message" // the key is the sender
+	RetryOfReturn  = "return"  // for all messages that have returned to the session
+	RetryOfExpiry  = "expiry"
+	RetryOfLeave   = "leave" // the key is the member
+)
+
+// RetryTimer returns the id of the timer that counts the failures of work which is stored elsewhere: in the session's inbox,
+// or among its members. That work runs only when the timer is due.
+func RetryTimer(name, key string) *TimerID {
+	return &TimerID{Kind: TimerKind_TIMER_KIND_RETRY, Name: name, Key: key}
+}
+
+// RetryTimer returns the id of the timer that exists while the message's handler fails. Messages with the same timer take
+// effect in order.
+func (m *Message) RetryTimer() *TimerID {
+	switch {
+	case m.GetExpiresUs() != 0:
+		return RetryTimer(RetryOfExpiry, "")
+	case m.GetFailure() != Code_OK:
+		return RetryTimer(RetryOfReturn, "")
+	}
+	return RetryTimer(RetryOfMessage, m.GetFrom())
+}
+
+// IsDiscarded reports whether the message has failed because an operator has discarded it.
+func (m *Message) IsDiscarded() bool { return m.GetFailure() == Code_CANCELLED }
+
+// IsRetry reports whether the id is a result of RetryTimer.
+func (id *TimerID) IsRetry() bool { return id.GetKind() == TimerKind_TIMER_KIND_RETRY }
 
 // Compare orders ids by kind, name and key, like cmp.Compare.
 func (id *TimerID) Compare(other *TimerID) int {
@@ -61,6 +94,8 @@ func (id *TimerID) Label() string {
 		return ReservedPrefix + "stream/" + id.GetName() + "/" + id.GetKey()
 	case TimerKind_TIMER_KIND_RETURNED:
 		return ReservedPrefix + "returned/" + id.GetName()
+	case TimerKind_TIMER_KIND_RETRY:
+		return ReservedPrefix + "retry/" + id.GetName() + "/" + id.GetKey()
 	}
 	return id.GetName()
 }
@@ -77,6 +112,7 @@ func ParseTimerLabel(label, name string) *TimerID {
 	}
 	for _, kind := range []TimerKind{
 		TimerKind_TIMER_KIND_APP_ALARM, TimerKind_TIMER_KIND_TASK, TimerKind_TIMER_KIND_STREAM, TimerKind_TIMER_KIND_RETURNED,
+		TimerKind_TIMER_KIND_RETRY,
 	} {
 		if id := (&TimerID{Kind: kind, Name: name, Key: rest[min(len(name)+1, len(rest)):]}); id.Label() == label {
 			return id
@@ -85,7 +121,7 @@ func ParseTimerLabel(label, name string) *TimerID {
 	return nil
 }
 
-// KeepsFailure reports whether the timer holds a failure that waits for an operator.
+// KeepsFailure reports whether the timer is listed as failed work.
 func (t *Timer) KeepsFailure() bool { return t.GetState().GetKept() != nil }
 
 // NextOccurrence returns the state and the time of a recurring alarm's first occurrence after nowUS. The occurrence s was
@@ -95,10 +131,24 @@ func (t *Timer) KeepsFailure() bool { return t.GetState().GetKept() != nil }
 func (s *TimerState) NextOccurrence(scheduledUS, nowUS uint64) (next *TimerState, dueUS uint64) {
 	every := s.GetEveryUs()
 	periods := (nowUS-min(nowUS, scheduledUS))/every + 1
-	return &TimerState{EveryUs: every, Cause: s.GetCause() + periods, Kept: s.GetKept()}, scheduledUS + periods*every
+	next = &TimerState{EveryUs: every, Cause: s.GetCause() + periods}
+	if s.KeepsEarlierOccurrence() {
+		next.Kept = s.GetKept()
+	}
+	return next, scheduledUS + periods*every
 }
 
-// AwaitsCode reports whether the timer has a task that is held because the node's build lacks the task.
+// KeepsEarlierOccurrence reports whether a recurring alarm has gone on after its listed failure, as it did in release 0.5.
+func (s *TimerState) KeepsEarlierOccurrence() bool {
+	return s.GetEveryUs() != 0 && s.GetKept() != nil && s.GetKept().GetCause() != s.GetCause()
+}
+
+// FeedsStream reports whether the timer has a task with the id of a stream in its key or in its input.
+func (t *Timer) FeedsStream(id string) bool {
+	return t.GetId().IsTask() && (strings.Contains(t.GetId().GetKey(), id) || bytes.Contains(t.GetPayload(), []byte(id)))
+}
+
+// AwaitsCode reports whether the timer has a task that is held because no code has the task.
 func (t *Timer) AwaitsCode() bool {
 	return t.IsHeld() && t.GetState().GetKept().GetError().GetCode() == Code_UNKNOWN_METHOD
 }

@@ -231,9 +231,7 @@ func (r *Reader) NewParcel(s *Session) *wire.Parcel {
 // jumps of log time (see ExpiryOf), because the other cell does not know these jumps.
 func (r *Reader) headerToExport(s *Session) Session {
 	header := *s
-	if !r.IsExpiryAnnounced(s) {
-		header.ExpiresUS = r.ExpiryOf(s)
-	}
+	header.ExpiresUS = r.ExpiryOf(s)
 	return header
 }
 

@@ -54,6 +54,8 @@ type Summary struct {
 	Asleep bool
 	// IsNew is true while the session's type has yet to create the session.
 	IsNew bool
+	// IsExpiring is true while the session waits for its expiry hook.
+	IsExpiring bool
 }
 
 // Summarize returns the summary of a session, given its header.
@@ -67,7 +69,7 @@ func (r *Reader) Summarize(s *Session) Summary {
 		ExpiresUS: r.ExpiryOf(s), TTLUS: s.TTLUS, DueUS: s.DueUS(), FailedWork: s.kept, Bytes: uint64(s.Bytes()), Change: s.Change,
 		Migration: s.Migration, Identity: s.Identity, Shared: s.Shared, StateVersion: s.StateVersion, Valid: r.IsValid(s.Owner),
 		ItemBytes: uint64(s.ItemBytes()), FirstEpoch: s.FirstEpoch, Asleep: s.IsAsleep(),
-		IsNew: s.IsNew, Sponsor: sponsor, Token: s.Token, User: s.User, DeadlineUS: s.DeadlineUS,
+		IsNew: s.IsNew, IsExpiring: s.IsExpiring, Sponsor: sponsor, Token: s.Token, User: s.User, DeadlineUS: s.DeadlineUS,
 	}
 }
 
@@ -154,6 +156,7 @@ func describeHeader(r table.Readable, s *Session) *wire.SessionRow {
 		ExpiresUs:      s.ExpiresUS,
 		Closing:        s.Closing,
 		IsNew:          s.IsNew,
+		IsExpiring:     s.IsExpiring,
 		AttachHigh:     s.AttachHigh,
 		Suspects:       s.Suspects,
 		SuspectsNumber: s.SuspectsNumber,

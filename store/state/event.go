@@ -28,8 +28,10 @@ const (
 	EventAccess
 	// EventMessage means that a message was added to the inbox of Event.Session.
 	EventMessage
-	// EventMessageDropped means that Event.Message could not be delivered, and was dropped because it has no sender or
-	// hook to return to. The worker in Event.Worker should report it.
+	// EventDeadLetter means that Event.Message could neither be delivered nor return, and is in DeadLetters. The worker in
+	// Event.Worker should report it.
+	EventDeadLetter
+	// EventMessageDropped is like EventDeadLetter, but there was no space to keep the message.
 	EventMessageDropped
 	// EventTimeJumped means that log time has jumped ahead after an outage. Timeouts that a node has computed from log
 	// time would now fire too late, and must be computed again.

@@ -1,6 +1,8 @@
 package state
 
 import (
+	"google.golang.org/protobuf/proto"
+
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/store/table"
 )
@@ -21,8 +23,9 @@ func MemberAfter(c *wire.MemberChange, position uint64) *wire.Member {
 	if c.GetDelete() {
 		return nil
 	}
-	m := c.GetMember()
-	return &wire.Member{Id: m.GetId(), Identity: m.GetIdentity(), Cause: m.GetCause(), Joining: m.GetJoining(), Set: position}
+	m := proto.CloneOf(c.GetMember())
+	m.Set = position
+	return m
 }
 
 // Members returns the number of the session's members.

@@ -14,10 +14,22 @@ import (
 var Messages = table.Declare(&table.Table[wire.Message]{
 	ID: 50, Name: "messages", Code: table.Message[wire.Message], Charge: MessageCharge,
 	Key:  func(k table.Key, m *wire.Message) table.Key { return k.Text(InboxOf(m)).Uint(m.GetId()) },
-	Sums: []*table.Sum[wire.Message]{waiting.ofSender, waiting.ofInbox, waiting.all, usageOfSender},
+	Sums: []*table.Sum[wire.Message]{waiting.ofSender, waiting.ofInbox, waiting.all, waitingOfUser, usageOfSender},
 })
 
-var waiting = newQueueSums(51)
+var (
+	waiting       = newQueueSums(51)
+	waitingOfUser = &table.Sum[wire.Message]{ID: 190, Term: func(k table.Key, m *wire.Message) (table.Key, table.Counts) {
+		if len(m.GetUser()) == 0 || m.GetFailure() != wire.Code_OK {
+			return nil, table.Counts{}
+		}
+		return userQueueKey(k, m), queueCounts(m)
+	}}
+)
+
+func userQueueKey(k table.Key, m *wire.Message) table.Key {
+	return append(k.Text(m.GetTo()), m.GetUser()...)
+}
 
 // InboxOf returns the session that a message waits for: its receiver or, after a failure, its sender.
 func InboxOf(m *wire.Message) string {
@@ -108,11 +120,19 @@ func (r *Reader) ReturnedMessages(session string) Size {
 	return queueSize(waiting.ofInbox.Get(r, table.NewKey().Text(session).Uint(1)))
 }
 
-// IsExpiryAnnounced reports whether a session's TTL has ended, and the session exists only until the application's
-// expiry hook has run. It already refuses clients and calls, as an expired session does. The hook is triggered by a
-// message without a sender in the session's inbox.
-func (r *Reader) IsExpiryAnnounced(s *Session) bool {
-	return s.ExpiresUS != 0 && waiting.ofSender.Get(r, table.NewKey().Text(s.ID))[0] > 0
+// FitsUserShare reports whether messages of the given size may be added for the receiver and the user of m. The second half of
+// an inbox is kept for users who have few messages in it, so that one user's failing messages cannot fill it (P9).
+func (r *Reader) FitsUserShare(m *wire.Message, added Size) bool {
+	const few, fewBytes = 16, 64 << 10
+	if len(m.GetUser()) == 0 || !r.WaitingQueues("", m.GetTo()).OfAll.Plus(added).Exceeds(wire.InboxMax/2, wire.InboxBytesMax/2) {
+		return true
+	}
+	return !queueSize(waitingOfUser.Get(r, userQueueKey(table.NewKey(), m))).Exceeds(few, fewBytes)
+}
+
+// InboxMessage returns the message with an id in a session's inbox, or nil.
+func (r *Reader) InboxMessage(session string, id uint64) *wire.Message {
+	return Messages.Get(r, table.NewKey().Text(session).Uint(id))
 }
 
 // Inbox returns up to limit messages that wait for a session and whose ids are greater than after, in the order of
@@ -137,14 +157,28 @@ func (r *Reader) HasMessages(o *wire.Owner, session string) bool {
 	return false
 }
 
-// SessionsWithMessages returns the sorted ids of an owner's sessions for which a message waits.
+// SessionsWithMessages returns the sorted ids of an owner's sessions for which HasReadyMessages is true.
 func (r *Reader) SessionsWithMessages(o *wire.Owner) (ids []string) {
 	for key := range waiting.ofInbox.Scan(r, table.Range{}) {
-		if id, _ := key.CutText(); r.ownsSession(OwnerOf(o), id) {
+		if id, _ := key.CutText(); r.ownsSession(OwnerOf(o), id) && r.HasReadyMessages(id) {
 			ids = append(ids, id)
 		}
 	}
 	return slices.Compact(ids)
+}
+
+// HasReadyMessages reports whether a session has a message that no retry timer holds back. The session must exist.
+func (r *Reader) HasReadyMessages(session string) bool {
+	s := r.peekHeader(session)
+	if s.IsExpiring {
+		return s.timers == s.parked // it can have no other timer than the retry timer of its hook
+	}
+	for key := range waiting.ofSender.Scan(r, table.Range{Prefix: table.NewKey().Text(session)}) {
+		if r.Timer(s, wire.RetryTimer(wire.RetryOfMessage, string(key))) == nil {
+			return true
+		}
+	}
+	return r.ReturnedMessages(session).Count > 0 && r.Timer(s, wire.RetryTimer(wire.RetryOfReturn, "")) == nil
 }
 
 // WaitingMessages returns the number of messages in all inboxes.

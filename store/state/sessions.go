@@ -107,6 +107,8 @@ type Session struct {
 	Closing bool // a handler has closed the session
 	// IsNew is set while the session's type has yet to create the session; see wire.SessionRow.
 	IsNew bool
+	// IsExpiring is set from the end of the TTL until the expiry hook has taken effect.
+	IsExpiring bool
 
 	// Expulsions is nil until a handler has expelled a user. It is replaced, never modified.
 	Expulsions *wire.Expulsions
@@ -174,7 +176,7 @@ func (s *Session) code(c *table.Coder) {
 	table.Number(c, &s.StateVersion)
 	c.Bool(&s.Shared)
 	c.Bool(&s.Closing)
-	c.Flags(&s.roused, &s.spansRestore, &s.IsNew, &s.isRenewed)
+	c.Flags(&s.roused, &s.spansRestore, &s.IsNew, &s.isRenewed, &s.IsExpiring)
 	table.List(c, &s.Windows, (*Window).code)
 	table.List(c, &s.Attachments, func(a *Attachment, c *table.Coder) {
 		c.Uint(&a.Number)
@@ -280,10 +282,10 @@ func (s *Session) IsAttached(client string) bool {
 	return slices.ContainsFunc(s.Attachments, func(a Attachment) bool { return a.Client == client })
 }
 
-// IsInUse reports whether the session has an attached client, a timer or a member, or is closing. Its TTL does not run
+// IsInUse reports whether the session has an attached client, a timer or a member, or is about to end. Its TTL does not run
 // then. The timers of parked streams do not count.
 func (s *Session) IsInUse() bool {
-	return s.HasAttachedClient() || s.timers > s.parked || s.members > 0 || s.Closing
+	return s.HasAttachedClient() || s.timers > s.parked || s.members > 0 || s.Closing || s.IsExpiring
 }
 
 // Expires reports whether the session is going to expire: its TTL is running, and is not infinite.

@@ -49,9 +49,10 @@ func timerKey(k table.Key, id *wire.TimerID) table.Key {
 const TimerStateFreeBytes = 384
 
 // TimerBytes returns the bytes that a timer counts towards wire.StateBytesMax and the disk budget, or 0 if t is nil. A
-// parked stream must not take the space of a key, so it counts only in Usage.UnreadBytes.
+// parked stream must not take the space of a key, so it counts only in Usage.UnreadBytes. A retry timer is free,
+// because a failure must be listed in a full cluster too.
 func TimerBytes(t *wire.Timer) int {
-	if t == nil || t.GetState().GetStream().GetParked() {
+	if t == nil || t.GetId().IsRetry() || t.GetState().GetStream().GetParked() {
 		return 0
 	}
 	if t.GetState().GetStream() != nil {
@@ -84,12 +85,16 @@ func (r *Reader) Timer(s *Session, id *wire.TimerID) *wire.Timer {
 	return timers.In(&s.Rows).Get(r, timerKey(table.NewKey(), id))
 }
 
-// CountTimersOf returns the number of a session's timers that count for a user.
-func (r *Reader) CountTimersOf(s *Session, user wire.CallerKey) (n int) {
+// CountTimers returns the number of a session's retry timers, and that of its other timers which count for a user.
+func (r *Reader) CountTimers(s *Session, user wire.CallerKey) (retries, ofUser int) {
 	for t := range timers.In(&s.Rows).All(r) {
-		n += int(one(t.Caller() == user))
+		if t.GetId().IsRetry() {
+			retries++
+		} else if t.Caller() == user {
+			ofUser++
+		}
 	}
-	return n
+	return retries, ofUser
 }
 
 // ReplaceTimer sets the session's timer with the given id to t, or deletes that timer if t is nil. It updates the

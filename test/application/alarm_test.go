@@ -10,7 +10,6 @@ import (
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/handlers"
 	"github.com/baton-cluster/baton/server"
-	"github.com/baton-cluster/baton/worker"
 )
 
 // registerAlarms notes the alarms that handler accepts, and the failures.
@@ -29,14 +28,13 @@ func setAlarm(after time.Duration) func(*handlers.Tx) error {
 	return func(tx *handlers.Tx) error { return tx.SetAlarm("a", time.Now().Add(after), []byte("!")) }
 }
 
-func TestAlarmIsRetriedAndThenReported(t *testing.T) {
+func TestAlarmEndsWithItsOwnError(t *testing.T) {
 	for name, c := range map[string]struct {
 		fail    func(*handlers.Tx) error
 		runs    int64
 		journal string
 	}{
-		"error":     {func(*handlers.Tx) error { return errors.New("no") }, worker.AlarmAttempts, "a!: handler_error"},
-		"hangs":     {func(tx *handlers.Tx) error { <-tx.Context().Done(); return nil }, worker.AlarmAttempts, "a!: handler_timeout"},
+		"own code":  {func(*handlers.Tx) error { return baton.AppError("no", "") }, 1, "a!: application_error"},
 		"permanent": {func(*handlers.Tx) error { return handlers.Permanent(errors.New("no")) }, 1, "a!: handler_error"},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -46,7 +44,7 @@ func TestAlarmIsRetriedAndThenReported(t *testing.T) {
 				a.do(s, setAlarm(time.Second))
 				s.Leave()
 				a.Advance(11500 * time.Millisecond)
-				a.CrashOwner("s") // between two runs; the count of failures survives
+				a.CrashOwner("s")
 				a.Advance(2 * time.Minute)
 				a.wantJournal("s", c.journal)
 				if runs.Load() != c.runs {
@@ -61,7 +59,7 @@ func TestRecurringAlarmOutlivesFailures(t *testing.T) {
 	run(t, registerAlarms(func(tx *handlers.Tx) error {
 		switch time.Now().UTC().Minute() {
 		case 2:
-			return errors.New("no")
+			return handlers.Permanent(errors.New("no"))
 		case 4:
 			tx.CancelAlarm("tick")
 		}

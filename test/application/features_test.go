@@ -105,7 +105,7 @@ var features = []feature{
 		"streams tx.stream tx.streams task.stream",
 		"@stream tx.stream tx.streams t.stream",
 	},
-	{"act when an alarm or a task's result keeps failing", "Mux.OnAlarmFailure Tx.TaskResult", "onFailure", "@on_failure"},
+	{"act when an alarm or a task's result ends with your error", "Mux.OnAlarmFailure Tx.TaskResult", "onFailure", "@on_failure"},
 	{"act when the session expires", "Mux.OnExpiry", "onExpiry", "@on_expiry"},
 	{"relay [signals](../guides/signals.md#signals)", "Mux.RelaySignal", "signals", "SessionType.relay"},
 	{"handle signals", "Mux.HandleSignal", "onSignal", ""},

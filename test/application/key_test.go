@@ -77,7 +77,7 @@ func runEveryCause(t *testing.T, l *keyLog, crashIn handlers.RequestKind) {
 		)
 		mux.OnAlarm(func(*handlers.Tx, string, []byte) error { return handlers.Permanent(errors.New("no")) })
 		mux.OnAlarmFailure(func(*handlers.Tx, string, []byte, error) error { return nil })
-		mux.Handle("refuse", func(*handlers.Tx, []byte) ([]byte, error) { return nil, errors.New("no") })
+		mux.Handle("refuse", func(*handlers.Tx, []byte) ([]byte, error) { return nil, baton.AppError("no", "") })
 		mux.OnUndeliverable(func(*handlers.Tx, handlers.Message, error) error { return nil })
 	}, func(t *testing.T, a *app) {
 		s := a.open("s")

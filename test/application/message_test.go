@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -65,18 +66,18 @@ func TestMessagesArriveOnceAndInOrder(t *testing.T) {
 	})
 }
 
-// A message whose writes the log refuses leaves no trace in the later messages of its batch.
+// A message whose writes the log refuses does not return, and holds back the later messages of its batch.
 func TestUndeliverableMessagesReturn(t *testing.T) {
 	run(t, registerMail, func(t *testing.T, a *app) {
 		from := a.open("a")
 		a.open("b")
 		a.open("c")
 		a.do(from, send("nobody", "1"))
-		a.do(from, send("b", "2", "fail", "too many alarms", "3"))
+		a.do(from, send("b", "2", "fail", "3", "too many alarms", "held back"))
 		a.do(from, send("c", "close", "4"))
 		a.do(from, send("c", "5"))
 		a.wantJournal("b", "2 from a", "3 from a")
-		a.wantJournal("a", "1 to nobody: unknown_session", "fail to b: application_error", "too many alarms to b: too_many",
+		a.wantJournal("a", "1 to nobody: unknown_session", "fail to b: application_error",
 			"4 to c: session_closed", "5 to c: session_closed")
 	})
 }
@@ -124,7 +125,7 @@ func TestLargeDeliveries(t *testing.T) {
 	}, func(t *testing.T, a *app) {
 		a.open("b")
 		a.do(a.open("a"), func(tx *handlers.Tx) error {
-			return errors.Join(fill.Send(tx, "b", 3), fill.Send(tx, "b", 5), fill.Send(tx, "b", 2))
+			return errors.Join(fill.Send(tx, "b", 3), fill.Send(tx, "b", 2), fill.Send(tx, "b", 5))
 		})
 		a.wantJournal("b", "3", "2")
 	})
@@ -139,5 +140,43 @@ func TestWaitingMessageReturnsWhenItsReceiverEnds(t *testing.T) {
 			t.Fatal(err)
 		}
 		a.wantJournal("a", "late to b: session_closed")
+	})
+}
+
+func TestMessagesThatFillTheirOwnInboxEnd(t *testing.T) {
+	double := baton.Method[none, none]("double")
+	run(t, func(mux *handlers.Mux) {
+		handlers.HandleInternal(mux, tell, func(*handlers.Tx, string) (none, error) { return none{}, nil })
+		handlers.HandleInternal(mux, double, func(tx *handlers.Tx, _ none) (none, error) {
+			return none{}, send("s", "1", "2")(tx)
+		})
+		mux.OnUndeliverable(func(*handlers.Tx, handlers.Message, error) error { return nil })
+	}, func(t *testing.T, a *app) {
+		s := a.open("s")
+		a.do(s, func(tx *handlers.Tx) error {
+			return errors.Join(double.Send(tx, "s", none{}), send("s", strings.Fields(strings.Repeat("x ", wire.SendsMax-1))...)(tx))
+		})
+		a.Advance(time.Minute)
+		a.do(s, send("s", "the inbox has room"))
+	})
+}
+
+func TestHangingMessagesLeaveTimeForCalls(t *testing.T) {
+	var runs atomic.Int32
+	run(t, func(mux *handlers.Mux) {
+		handlers.HandleInternal(mux, tell, func(*handlers.Tx, string) (none, error) {
+			runs.Add(1)
+			time.Sleep(5 * time.Second)
+			return none{}, errors.New("no answer")
+		})
+	}, func(t *testing.T, a *app) {
+		a.open("s")
+		for _, sender := range []string{"a", "b", "c"} {
+			a.do(a.open(sender), send("s", "hang"))
+		}
+		a.Advance(time.Minute)
+		if n := runs.Load(); n != 4 {
+			t.Errorf("there were %d runs, want the first three and one retry", n)
+		}
 	})
 }

@@ -336,7 +336,7 @@ func TestPermanentRefusalEndsATask(t *testing.T) {
 		"client's error":   {refusedCall(baton.CodeBadSessionID), 1, "bad_session_id"},
 
 		"only quoted":     {func(t *handlers.TaskCtx) error { return errors.New(emit(t).Error()) }, 3, "handler_error"},
-		"own code":        {func(*handlers.TaskCtx) error { return baton.AppError("bad_request", "") }, 3, "application_error"},
+		"own code":        {func(*handlers.TaskCtx) error { return baton.AppError("bad_request", "") }, 1, "application_error"},
 		"unknown method":  {call("of the next version", nil), 3, "unknown_method"},
 		"unknown session": {refusedCall(baton.CodeUnknownSession), 3, "unknown_session"},
 		"full disk":       {refusedCall(baton.CodeBudgetExceeded), 3, "budget_exceeded"},

@@ -30,6 +30,8 @@ type workflow struct {
 	task handlers.TypedTask[none]
 	// bugs fails the result handler or the failure hook.
 	bugs deploy
+	// limits has the attempts of the steps that have a limit.
+	limits map[string]int
 
 	mu      sync.Mutex
 	code    code
@@ -175,7 +177,13 @@ func (f *workflow) stepFunc(t *handlers.TaskCtx, name string, body code) func(co
 func (f *workflow) step(name string) code { return f.stepWith(name, returns(name)) }
 
 func (f *workflow) stepWith(name string, body code) code {
-	return func(t *handlers.TaskCtx) (string, error) { return handlers.Step(t, name, f.stepFunc(t, name, body)) }
+	var options []handlers.StepOption
+	if n := f.limits[name]; n > 0 {
+		options = append(options, handlers.StepAttempts(n))
+	}
+	return func(t *handlers.TaskCtx) (string, error) {
+		return handlers.Step(t, name, f.stepFunc(t, name, body), options...)
+	}
 }
 
 // group returns a group of two steps with the names "left" and "right".

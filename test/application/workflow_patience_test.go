@@ -88,22 +88,15 @@ func TestWorkflowStopsAtAStepThatKeepsKillingItsNode(t *testing.T) {
 	})
 }
 
-// The journal is still empty then. A node's first workflow reports that it begins a step, and its later ones need not.
-func TestWorkflowThatIsLostInItsFirstStepOutlastsABug(t *testing.T) {
-	for _, isFirstOfNode := range []bool{true, false} {
-		runWorkflow(t, func(t *testing.T, f *workflow) {
-			f.start(f.stepWith("charge", takes(time.Minute)))
-			if !isFirstOfNode {
-				clear(f.keys)
-				f.do(f.s, func(tx *handlers.Tx) error {
-					f.task.Cancel(tx)
-					return f.task.Start(tx, none{})
-				})
-			}
-			f.deploy(fails(errors.New("a bug")))
-			f.CrashOwner("s")
-			f.Advance(time.Hour)
-			f.wantHeld()
-		})
-	}
+func TestWorkflowIsHeldIfTheLastAttemptOfAStepIsLost(t *testing.T) {
+	runWorkflow(t, func(t *testing.T, f *workflow) {
+		f.limits = map[string]int{"charge": 1}
+		f.start(caught(f.stepWith("charge", takes(time.Minute))))
+		f.CrashOwner("s")
+		f.Advance(time.Hour)
+		f.wantHeld()
+		f.wantEffects("charge")
+		f.retry("s")
+		f.wantResults("")
+	})
 }

@@ -127,6 +127,7 @@ func TestWorkflowSeesTheSameErrorAfterADeploy(t *testing.T) {
 		"unknown_session": &baton.Error{Code: baton.CodeUnknownSession, Message: "gone"},
 	} {
 		runWorkflow(t, func(t *testing.T, f *workflow) {
+			f.limits = map[string]int{"pay": 3}
 			var seen []string
 			observe := func(step code) code {
 				return func(task *handlers.TaskCtx) (string, error) {
@@ -150,7 +151,7 @@ func TestWorkflowSeesTheSameErrorAfterADeploy(t *testing.T) {
 			if len(seen) != 2 || seen[0] != seen[1] || !strings.Contains(seen[0], want) {
 				t.Errorf("the task has seen %q, want %s twice", seen, want)
 			}
-		}, handlers.TaskAttempts(3))
+		})
 	}
 }
 
@@ -355,10 +356,11 @@ func TestWorkflowLeavesNoJournal(t *testing.T) {
 				return nil
 			})
 		},
-		"failure hook": func(f *workflow) {
+		"result handler that fails once": func(f *workflow) {
 			f.bugs.breakKinds(handlers.KindTaskResult)
 			f.resolve("gate", "go")
 			f.wantSteps("a", "gate") // for the next run of the result handler
+			f.bugs.breakKinds()
 		},
 		"retry of a kept result": func(f *workflow) {
 			f.bugs.breakKinds(handlers.KindTaskResult, handlers.KindAlarmFailure)
@@ -461,6 +463,7 @@ func TestWorkflowRunsThirtyDays(t *testing.T) {
 
 func TestWorkflowCountsTheAttemptsOfEachStepAcrossACrash(t *testing.T) {
 	runWorkflow(t, func(t *testing.T, f *workflow) {
+		f.limits = map[string]int{"a": 3, "b": 3}
 		down := sequence(takes(time.Minute), fails(errors.New("down")))
 		f.start(f.stepWith("a", failsUntil(3)), f.stepWith("b", down))
 		f.Advance(90 * time.Second)
@@ -468,7 +471,7 @@ func TestWorkflowCountsTheAttemptsOfEachStepAcrossACrash(t *testing.T) {
 		f.CrashOwner("s")
 		f.wantResults("handler_error")
 		f.wantEffects("a", "a", "a", "b", "b", "b")
-	}, handlers.TaskAttempts(3))
+	})
 }
 
 func TestWorkflowOutlastsTheTimeLimit(t *testing.T) {
@@ -482,9 +485,10 @@ func TestWorkflowOutlastsTheTimeLimit(t *testing.T) {
 func TestWorkflowGetsTheTimeoutOfAStep(t *testing.T) {
 	runWorkflow(t, func(t *testing.T, f *workflow) {
 		hang := takes(time.Hour)
-		f.start(caught(f.stepWith("a", caught(hang))), caught(f.group(returns("x"), hang)), f.stepWith("refund", failsUntil(1)))
-		f.wantResults("task_lost task_lost 1")
-		f.wantEffects("a", "a", "left", "right", "right", "refund")
+		f.limits = map[string]int{"a": 2}
+		f.start(caught(f.stepWith("a", caught(hang))), f.stepWith("refund", failsUntil(3)))
+		f.wantResults("task_lost 3")
+		f.wantEffects("a", "a", "refund", "refund", "refund") // neither limit applies to the refund
 	}, handlers.TaskAttempts(2), handlers.TaskTimeout(time.Minute))
 }
 

@@ -243,7 +243,7 @@ var sessionMutants = []Mutant{
 		Complaint: `message \d+ from \S+ arrived after message`,
 		Edits: []Edit{
 			{"store/message.go", "\t\tstate.Messages.Delete(tx, m)\n\t\tif d.", "\t\tif d."},
-			{"store/message.go", "case m.Id < d.GetId():", "case false:"},
+			{"store/message.go", "case overtakesFirstMessage(tx, s, m):", "case false:"},
 		},
 	},
 	{

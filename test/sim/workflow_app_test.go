@@ -76,7 +76,7 @@ type workflowApp struct {
 func registerWorkflows(mux *handlers.Mux, model *workflowModel) {
 	a := &workflowApp{model: model}
 	a.task = handlers.Task(mux, "workflow", a.run, a.handleResult,
-		handlers.TaskAttempts(workflowAttempts), handlers.TaskTimeout(workflowStepTime), handlers.TaskBackoff(100*time.Millisecond))
+		handlers.TaskTimeout(workflowStepTime), handlers.TaskBackoff(100*time.Millisecond))
 	handlers.Handle(mux, startWorkflow, a.handleStart)
 	handlers.Handle(mux, cancelWorkflow, a.handleCancel)
 	handlers.Handle(mux, answerWorkflow, a.handleAnswer)
@@ -229,7 +229,7 @@ func (a workflowAttempt) perform(request []*op) {
 	case len(request) > 1:
 		a.performGroup(request)
 	case o.kind == opStep:
-		value, err := handlers.Step(a.t, a.nameOf(o), a.bodyOf(o))
+		value, err := handlers.Step(a.t, a.nameOf(o), a.bodyOf(o), handlers.StepAttempts(workflowAttempts))
 		a.observe(o, strconv.Itoa(value), err)
 	case o.kind == opCommit:
 		value, err := handlers.Commit(a.t, a.nameOf(o), countCommit, commitRequest{Op: o.String(), Fails: o.failures > 0})
@@ -285,6 +285,9 @@ func (a workflowAttempt) bodyOf(o *op) func(context.Context, string) (int, error
 			<-ctx.Done()
 		}
 		sleepWithin(ctx, o.duration)
+		if fails && a.t.Attempt() == workflowAttempts && !o.hangs { // the steps of a group have no limit
+			return 0, handlers.Permanent(fmt.Errorf("failure %d", a.model.newValue()))
+		}
 		if fails {
 			return 0, fmt.Errorf("failure %d", a.model.newValue())
 		}

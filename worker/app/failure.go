@@ -5,7 +5,6 @@ import (
 
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/worker/handler"
-	"github.com/baton-cluster/baton/worker/task"
 )
 
 // failure is the JSON form of an error, in messages both to and from an app.
@@ -38,7 +37,7 @@ func (f *failure) asError() error {
 	if f.Code == wire.Code_BAD_PAYLOAD.Label() {
 		return handler.PermanentError{Err: &wire.Error{Code: wire.Code_BAD_PAYLOAD, Message: f.Message}}
 	}
-	if code, _ := wire.CodeNamed(f.Code); f.hasCause(code) && slices.Contains(task.PermanentRefusals, code) {
+	if code, _ := wire.CodeNamed(f.Code); f.hasCause(code) && slices.Contains(handler.PermanentRefusals, code) {
 		return f.markPermanent(&wire.Error{Code: code, Message: f.Message})
 	}
 	return f.markPermanent(f.asOwnError())
@@ -48,13 +47,11 @@ func (f *failure) asError() error {
 // the task goes on. An error with any other code is the application's own, even if Baton has a code of that name.
 func (f *failure) asTaskError() error {
 	err := f.asOwnError()
-	switch i := slices.IndexFunc(task.PermanentRefusals, f.hasCause); {
+	switch i := slices.IndexFunc(handler.PermanentRefusals, f.hasCause); {
 	case i >= 0:
-		return wire.AsError(f.asError()).WithCause(&wire.Error{Code: task.PermanentRefusals[i]})
+		return wire.AsError(f.asError()).WithCause(&wire.Error{Code: handler.PermanentRefusals[i]})
 	case f.hasCause(wire.Code_UNKNOWN_METHOD):
 		err.Cause = &wire.Error{Code: wire.Code_UNKNOWN_METHOD}
-	case slices.Contains(f.Causes[:], f.Code):
-		err.Cause = task.ErrRefusal
 	}
 	return f.markPermanent(err)
 }
@@ -64,7 +61,11 @@ func (f *failure) asOwnError() *wire.Error {
 	if f.Code == wire.Code_HANDLER_ERROR.Label() || !wire.ValidAppCode(f.Code) {
 		return &wire.Error{Code: wire.Code_HANDLER_ERROR, Message: f.Message}
 	}
-	return wire.AppError(f.Code, f.Message)
+	err := wire.AppError(f.Code, f.Message)
+	if slices.Contains(f.Causes[:], f.Code) {
+		err.Cause = handler.ErrRefusal
+	}
+	return err
 }
 
 func (f *failure) hasCause(c wire.Code) bool { return slices.Contains(f.Causes[:], c.Label()) }

@@ -60,10 +60,13 @@ type handlerSpec struct {
 	// Relay is set for a signal that has no handler, and that the node passes straight to the session's other clients.
 	Relay bool `json:"relay"`
 	// OnEnd is set for a stream that has a hook for the end of its client's messages.
-	OnEnd     bool    `json:"on_end"`
-	Attempts  uint32  `json:"attempts"`
-	TimeoutMS float64 `json:"timeout_ms"`
-	BackoffMS float64 `json:"backoff_ms"`
+	OnEnd bool `json:"on_end"`
+	// NoDone is set for a task without a result handler.
+	NoDone       bool    `json:"no_done"`
+	DoneAttempts uint32  `json:"done_attempts"`
+	Attempts     uint32  `json:"attempts"`
+	TimeoutMS    float64 `json:"timeout_ms"`
+	BackoffMS    float64 `json:"backoff_ms"`
 }
 
 // typeOf returns the type of a session: the part of its id before the first colon.
@@ -214,11 +217,13 @@ func (t *sessionType) find(kind, name string) (h handlerSpec, found string, ok b
 	return h, kind, ok
 }
 
-func (h handlerSpec) taskPolicy() *handler.TaskPolicy {
-	return &handler.TaskPolicy{
-		Attempts: h.Attempts,
-		Timeout:  cmp.Or(milliseconds(h.TimeoutMS), 10*time.Minute),
-		Backoff:  cmp.Or(milliseconds(h.BackoffMS), time.Second),
+func (h handlerSpec) taskPolicy() handler.TaskPolicy {
+	return handler.TaskPolicy{
+		LacksDone:    h.NoDone,
+		DoneAttempts: h.DoneAttempts,
+		Attempts:     h.Attempts,
+		Timeout:      cmp.Or(milliseconds(h.TimeoutMS), 10*time.Minute),
+		Backoff:      cmp.Or(milliseconds(h.BackoffMS), time.Second),
 	}
 }
 

@@ -2,7 +2,6 @@ package app
 
 import (
 	"context"
-	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -140,34 +139,6 @@ func TestLossesOfMemoryAreCounted(t *testing.T) {
 		synctest.Wait()
 		if losses := g.Stats().MemoryLosses; losses["handler_failed"] != 1 || losses[lossAppLost] != 1 {
 			t.Errorf("the losses are %v", losses)
-		}
-	})
-}
-
-func TestWorkWithoutHandlerIsReportedAndThenFails(t *testing.T) {
-	runGame(t, func(g *game, _ *scriptedApp) {
-		for range handler.MissingHandlerWait / time.Second {
-			g.wantPostponed(kindAlarm, "remind")
-			if g.TaskPolicy("game:1", "game:pay") != nil {
-				t.Fatal("the task does not wait")
-			}
-			time.Sleep(time.Second)
-		}
-		if got := g.MissingHandlers(); !slices.Equal(got, []string{`the alarm "remind" of game`, `the task "pay" of game`}) {
-			t.Errorf("the missing handlers are %q", got)
-		}
-		for kind, name := range map[string]string{kindAlarm: "remind", kindTaskResult: "pay"} {
-			if err, ok := (<-g.startRun(kind, name).done).(handler.PermanentError); !ok || wire.CodeOf(err) != wire.Code_UNKNOWN_METHOD {
-				t.Errorf("the %s has not failed for good", kind)
-			}
-		}
-		if g.TaskPolicy("game:1", "game:pay") == nil {
-			t.Error("the task still waits")
-		}
-		g.wantPostponed(kindAlarm, "cheer")
-		g.connectVersion("cheer")
-		if got := g.MissingHandlers(); len(got) > 0 {
-			t.Errorf("the missing handlers are still %q", got)
 		}
 	})
 }

@@ -26,7 +26,6 @@ import (
 	"github.com/baton-cluster/baton/rpcnet/connlimit"
 	"github.com/baton-cluster/baton/store/state"
 	"github.com/baton-cluster/baton/worker/admission"
-	"github.com/baton-cluster/baton/worker/handler"
 	"github.com/baton-cluster/baton/worker/internal/overload"
 	"github.com/baton-cluster/baton/worker/internal/recent"
 	"github.com/baton-cluster/baton/worker/room"
@@ -102,7 +101,6 @@ type Pool struct {
 	hosted                                                atomic.Int64
 	hostings                                              hostings
 	memoryLosses                                          memoryLosses
-	absences                                              handler.Absences
 	// tooNew has recent sessions whose requests failed because all connected apps have a lower state version than the
 	// session.
 	tooNew recent.Sessions

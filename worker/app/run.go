@@ -82,14 +82,12 @@ func (r *run) failAsCrashed() error {
 		"session", r.req.Session,
 		"handler", r.req.Name,
 	)
-	return handler.PermanentError{
-		Err: wire.Errorf(
-			wire.Code_APP_CRASHED,
-			"%d apps were lost or blocked while they ran %q, so it does not run again; nothing was changed",
-			lossesMax,
-			r.req.Name,
-		),
-	}
+	return wire.Errorf(
+		wire.Code_APP_CRASHED,
+		"%d apps were lost or blocked while they ran %q, so it does not run again; nothing was changed",
+		lossesMax,
+		r.req.Name,
+	)
 }
 
 // chooseApp returns the app that is to run the request, after it has checked that the caller may use the handler and
@@ -111,7 +109,7 @@ func (r *run) chooseApp() (app choice, err error) {
 		return app, handler.ErrNoAuthorizer
 	case err == errNoHandler && req.Kind == kindFailure:
 		return app, handler.ErrNoFailureHook
-	case err == errNoHandler && r.pool.noteAbsence(req.Session, req.Kind, req.Name):
+	case err == errNoHandler && (req.Kind == kindAlarm || req.Kind == kindTaskResult || req.Kind == kindStreamClose):
 		return app, errMissingHandler(req.Name)
 	case err != nil && r.tx != nil:
 		r.pool.recordPostponed(req.Session, req.Name, err)

@@ -13,8 +13,9 @@ import (
 
 // stepFields are the fields of a message that concern steps. Each key is a name with wire.StepPrefix or wire.WaitPrefix.
 type stepFields struct {
-	Step      string          `json:"step"`  // in "step", "commit" and "wait"
-	Steps     json.RawMessage `json:"steps"` // in "steps"
+	Step      string          `json:"step"`     // in "step", "commit" and "wait"
+	Steps     json.RawMessage `json:"steps"`    // in "steps"
+	Attempts  uint32          `json:"attempts"` // in "steps"
 	TimeoutMS *float64        `json:"timeout_ms"`
 
 	// Any message of a task may have these.
@@ -61,7 +62,7 @@ func serveSteps(steps *task.Steps, m *message) ([]byte, error) {
 	answers := make([]task.Answer, 1)
 	switch m.Type {
 	case "steps":
-		answers, err = steps.Begin(keys)
+		answers, err = steps.Begin(keys, m.Attempts)
 	case "step":
 		var failure error
 		if m.Error != nil {

@@ -14,14 +14,21 @@ import (
 )
 
 // TaskPolicy implements task.Apps.
-func (p *Pool) TaskPolicy(session, task string) *handler.TaskPolicy {
+func (p *Pool) TaskPolicy(session, task string) (handler.TaskPolicy, error) {
 	_, name, _ := strings.Cut(task, ":")
 	app, err := p.choose(session, kindTask, name)
-	if err != nil && !(err == errNoHandler && p.noteAbsence(session, kindTask, name)) { // else RunTask fails the attempt
+	switch {
+	case err == errNoHandler:
+		return handler.TaskPolicy{}, errMissingHandler(name)
+	case err != nil:
 		p.recordPostponed(session, name, err)
-		return nil
+		return handler.TaskPolicy{}, err
 	}
-	return app.handler.taskPolicy()
+	return app.handler.taskPolicy(), nil
+}
+
+func errMissingHandler(name string) error {
+	return wire.Errorf(wire.Code_UNKNOWN_METHOD, "no app that serves this session has the handler %q", name)
 }
 
 // RunTask implements task.Apps.

@@ -6,7 +6,6 @@ import (
 
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/worker/handler"
-	"github.com/baton-cluster/baton/worker/task"
 )
 
 func TestTaskErrorKeepsUnknownMethod(t *testing.T) {
@@ -25,7 +24,7 @@ func TestTaskErrorKeepsUnknownMethod(t *testing.T) {
 func TestTaskErrorIsRefusalOnlyIfMarked(t *testing.T) {
 	for code, want := range map[string]bool{"quota_exceeded": true, "cancelled": false, "sold_out": false} {
 		f := &failure{Code: code, Causes: [8]string{"quota_exceeded"}}
-		if got := errors.Is(f.asTaskError(), task.ErrRefusal); got != want {
+		if got := errors.Is(f.asTaskError(), handler.ErrRefusal); got != want {
 			t.Errorf("%s is a refusal: %t, want %t", code, got, want)
 		}
 	}

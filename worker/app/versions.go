@@ -209,13 +209,11 @@ const migrationRetry = time.Second
 
 // chooseForAttempt returns the app that is to run an attempt of a task. If that app has a higher state version than the
 // session, chooseForAttempt first has the session migrated. The error is a task.PostponedError if there is no app or
-// the migration fails, and a permanent error if no app has had the task for handler.MissingHandlerWait.
+// the migration fails.
 func (p *Pool) chooseForAttempt(a *task.Attempt, name string) (choice, error) {
 	stored := p.versionInReplica(a.Session)
 	app, err := p.chooseAt(a.Session, stored, kindTask, name)
 	switch {
-	case err == errNoHandler && p.noteAbsence(a.Session, kindTask, name):
-		return app, errMissingHandler(name)
 	case err != nil:
 		return app, task.PostponedError{After: time.Millisecond} // the owner waits for an app
 	case app.version > stored && p.awaitMigration(a, a.Session) != nil:

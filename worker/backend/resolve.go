@@ -7,70 +7,75 @@ import (
 
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/worker"
+	"github.com/baton-cluster/baton/worker/handler"
 )
 
-// Resolution is the outcome of an operator's request to retry or discard failed work. That is an alarm, a
-// task's result or an undeliverable message that no handler or hook has applied, and that the session stores until an
-// operator decides.
+// Resolution is the outcome of an operator's request to retry or discard failed work.
 type Resolution uint8
 
-// The outcomes of RetryFailure and DiscardFailure: the session no longer had the failure; the handler has succeeded
-// this time; the failure hook has accepted the failure; or the failure was deleted.
+// The outcomes of RetryFailure and DiscardFailure.
 const (
-	AlreadyResolved Resolution = iota
-	Applied
-	PassedToHook
+	AlreadyResolved Resolution = iota // the session no longer had the failure
+	Applied                           // the handler has ended the work this time
+	PassedToHook                      // the failure hook has ended it
+	Scheduled                         // the work is due, and has no outcome yet
 	Discarded
 )
 
-// RetryFailure retries an alarm, a task's result or an undeliverable message that the session has kept after its
-// handler had failed. It runs the handler again and, if the handler fails again, the failure hook. After an error the
-// session still keeps the failure, unless the error leaves the call's outcome unknown, as a timeout does.
+// RetryFailure makes failed work due at once. It returns the handler's error if the work fails again, but waits neither for an
+// app nor for the attempt of a task.
 func (c *Caller) RetryFailure(ctx context.Context, session string, kept worker.Kept) (Resolution, error) {
-	req := &wire.ResolveFailure{Timer: kept.Timer, Cause: kept.GetCause(), Step: wire.ResolveFailure_STEP_HOOK}
-	if kept.GetTo() != "" { // an undeliverable message has no handler here, only the hook
-		return c.resolveFailure(ctx, session, req, PassedToHook)
+	state, err := c.resolveFailure(ctx, session, kept, wire.ResolveFailure_STEP_HANDLER)
+	if state == nil {
+		return AlreadyResolved, err
 	}
-	how, err := c.resolveFailure(ctx, session, &wire.ResolveFailure{Timer: kept.Timer, Cause: kept.GetCause()}, Applied)
-	if isFailureOfHandler(err) {
-		if how, hookErr := c.resolveFailure(ctx, session, req, PassedToHook); hookErr == nil {
-			return how, nil
+	if kept.IsOfAttempt {
+		return Scheduled, nil
+	}
+	// A session's due timers take turns with its calls. The handler needs one turn, and the failure hook another.
+	for range 2 {
+		ended := Applied
+		if state.GetFailure() != nil || kept.GetTo() != "" {
+			ended = PassedToHook
+		}
+		state, err = c.resolveFailure(ctx, session, kept, wire.ResolveFailure_STEP_CHECK)
+		switch code := wire.CodeOf(err); {
+		case code == wire.Code_SESSION_CLOSED, code == wire.Code_SESSION_EXPIRED:
+			return ended, nil
+		case state == nil:
+			return ended, err
+		case state.GetFailures() > 0, state.GetKept().GetNeedsRetry():
+			return Scheduled, handler.ReplyError(state.GetKept().GetError())
 		}
 	}
-	return how, err
+	return Scheduled, nil
 }
 
-// isFailureOfHandler reports whether a handler has run and failed, as opposed to the cluster being unable to run or commit it.
-func isFailureOfHandler(err error) bool {
-	switch code := wire.CodeOf(err); code {
-	case wire.Code_OK, wire.Code_DEADLINE_EXCEEDED, wire.Code_CANCELLED, wire.Code_CLIENT_GONE, wire.Code_UNKNOWN_METHOD,
-		wire.Code_BUDGET_EXCEEDED, wire.Code_QUOTA_EXCEEDED, wire.Code_INBOX_FULL:
-		return false
-	default:
-		return !code.Retryable()
-	}
-}
-
-// DiscardFailure deletes an alarm, a task's result or an undeliverable message that the session has kept after its
-// handler had failed. No handler runs.
+// DiscardFailure ends failed work without another run of its handler.
 func (c *Caller) DiscardFailure(ctx context.Context, session string, kept worker.Kept) (Resolution, error) {
-	return c.resolveFailure(
-		ctx,
-		session,
-		&wire.ResolveFailure{Timer: kept.Timer, Cause: kept.GetCause(), Step: wire.ResolveFailure_STEP_DISCARD},
-		Discarded,
-	)
+	if state, err := c.resolveFailure(ctx, session, kept, wire.ResolveFailure_STEP_DISCARD); state == nil {
+		return AlreadyResolved, err
+	}
+	return Discarded, nil
 }
 
-// resolveFailure sends the request about failed work to the session's owner. It returns the parameter done if the
-// request has taken effect, and AlreadyResolved if the session no longer had the failure or there is an error.
-func (c *Caller) resolveFailure(ctx context.Context, session string, req *wire.ResolveFailure, done Resolution) (Resolution, error) {
-	payload, err := proto.Marshal(req)
+// resolveFailure calls wire.ResolveMethod. It returns nil if the session does not list the failure, and after an error.
+func (c *Caller) resolveFailure(
+	ctx context.Context,
+	session string,
+	kept worker.Kept,
+	step wire.ResolveFailure_Step,
+) (*wire.TimerState, error) {
+	payload, err := proto.Marshal(&wire.ResolveFailure{Timer: kept.Timer, Cause: kept.GetCause(), Step: step})
 	if err == nil {
 		payload, err = c.Call(ctx, session, wire.ResolveMethod, payload)
 	}
 	if len(payload) == 0 || err != nil {
-		return AlreadyResolved, err
+		return nil, err
 	}
-	return done, nil
+	state := &wire.TimerState{}
+	if err := proto.Unmarshal(payload, state); err != nil {
+		return nil, err
+	}
+	return state, nil
 }

@@ -39,18 +39,17 @@ type NotRunError struct{ Err error }
 
 func (e NotRunError) Error() string { return e.Err.Error() }
 
-// PermanentError wraps an error of an alarm or a task that must not be retried.
+// PermanentError wraps an error of work without a caller that must not be retried.
 type PermanentError struct{ Err error }
 
 func (e PermanentError) Error() string { return e.Err.Error() }
 func (e PermanentError) Unwrap() error { return e.Err }
 
-// UnreadableError says that a handler has not run, because its build cannot read all of a stored input. Another build
-// may, so the error has the code of a missing handler, UNKNOWN_METHOD.
-type UnreadableError struct{ Reason string }
-
-func (e UnreadableError) Error() string { return e.Reason }
-func (e UnreadableError) Unwrap() error { return wire.Errorf(wire.Code_UNKNOWN_METHOD, "%s", e.Reason) }
+// Unreadable returns the error of a handler that has not run, because its build cannot read all of a stored input. Another
+// build may, so the error has the code of a missing handler.
+func Unreadable(why error) error {
+	return wire.Errorf(wire.Code_UNKNOWN_METHOD, "%s", wire.AsError(why).Message)
+}
 
 // ErrorReply returns the reply that records a handler's error.
 func ErrorReply(err error) *wire.Reply {

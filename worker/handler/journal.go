@@ -154,9 +154,6 @@ func (tx *Tx) applySteps(report *wire.TaskReport, t *wire.Timer, next *wire.Time
 	if hadOutcome, err = j.recordAll(steps.GetOutcomes()); err != nil {
 		return false, err
 	}
-	if steps.GetBegins() {
-		next.State.MayHaveSteps = true
-	}
 	if steps.GetHold() != nil {
 		next.State.Kept = steps.GetHold()
 	}
@@ -272,27 +269,4 @@ func NewHold(cause uint64, reason string, now time.Time) *wire.FailedWork {
 		Error:  &wire.Reply{Code: wire.Code_TASK_HELD, Message: wire.Clip(TruncateText(reason), ReasonBytesMax)},
 		WallUs: now.UnixMicro(),
 	}
-}
-
-// RetryHeldTask makes a held task due at once, unless an attempt is running. The task stays held until an attempt
-// gets further.
-func (tx *Tx) RetryHeldTask(t *wire.Timer) error {
-	if t.GetAttempt() != nil {
-		return nil
-	}
-	state := CloneState(t)
-	state.Kept.NeedsRetry = false
-	state.Kept.Later = 0 // the pauses between the attempts are short again
-	return tx.ChangeTimer(&wire.TimerChange{Id: t.GetId(), KeepPayload: true, State: state})
-}
-
-// EndHeldTask ends a held task with the reason of the hold as its error. The task's result handler runs next, and can
-// undo the finished steps.
-func (tx *Tx) EndHeldTask(t *wire.Timer) error {
-	state := CloneState(t)
-	state.Result = state.Kept.GetError()
-	state.Kept = nil
-	state.Waiting = ""
-	state.Checkpoint = nil
-	return tx.ChangeTimer(&wire.TimerChange{Id: t.GetId(), KeepPayload: true, State: state})
 }

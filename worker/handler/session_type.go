@@ -35,7 +35,10 @@ type Opening struct {
 // PlanOpening returns the Opening of a session.
 func (g *Guard) PlanOpening(session string) Opening {
 	t := g.TypeOf(session)
-	return Opening{TTLUS: t.TTLUS(), IsNew: t.OnCreate || t.OfApp && !t.IsKnown}
+	if t.IsKnown {
+		return Opening{TTLUS: t.TTLUS(), IsNew: t.OnCreate}
+	}
+	return Opening{IsNew: t.OfApp || g.HasHadType != nil && g.HasHadType(session)}
 }
 
 // planMessageOpen returns the options with which a message opens its receiver, or nil if it opens nothing. The sender has

@@ -23,13 +23,13 @@ const ReportGrace = 5 * time.Second
 // TaskRunner runs tasks: slow work of the application that runs outside the session's actor, so that the session's
 // calls can go on.
 type TaskRunner interface {
-	// Policy returns the limits for the attempts of a task, or nil if the application has no task of that name. The
-	// session's id is used only for a task of an app, to find the app.
-	Policy(session, name string) *TaskPolicy
+	// Policy returns the limits for the attempts of a task. It fails with UNKNOWN_METHOD if the code has no task of that name,
+	// and with NO_APP while the session's app is away.
+	Policy(session, name string) (TaskPolicy, error)
+	// HasTask reports whether the node's own application has a task of that name.
+	HasTask(name string) bool
 	// HasTasks reports whether the application has any task.
 	HasTasks() bool
-	// UsesSteps reports whether a task of that name has begun a step on this node.
-	UsesSteps(name string) bool
 	// IsDraining reports whether no attempt may begin, because this node is about to stop.
 	IsDraining() bool
 	// Start begins an attempt that the log has recorded, and calls done when that has ended. It does not block.
@@ -41,19 +41,19 @@ type TaskRunner interface {
 
 // TaskPolicy bounds a task's attempts.
 type TaskPolicy struct {
-	Attempts uint32        // 0 unless the application has set a limit
+	Attempts uint32        // the limit for a task without steps, or 0
 	Timeout  time.Duration // the time limit of each attempt
 	Backoff  time.Duration // the delay after the first failure, which then doubles; see the function Backoff
+	// DoneAttempts, if not 0, is the number of failures after which the result goes to the failure hook.
+	DoneAttempts uint32
+	LacksDone    bool // the task has no result handler
 }
 
-// DefaultAttempts is the number of failed attempts after which a task ends, and a workflow is listed as failed work.
-const DefaultAttempts = 5
+// ListedAfter is the number of failures after which work is listed as failed.
+const ListedAfter = 5
 
 // IsLast reports whether a task without steps has no attempt left after it has used so many.
-func (p TaskPolicy) IsLast(used uint32) bool { return used >= cmp.Or(p.Attempts, DefaultAttempts) }
-
-// IsLastOfStep is IsLast for a step, whose attempts only the application limits.
-func (p TaskPolicy) IsLastOfStep(used uint32) bool { return p.Attempts != 0 && used >= p.Attempts }
+func (p TaskPolicy) IsLast(used uint32) bool { return p.Attempts != 0 && used >= p.Attempts }
 
 // TaskAttempt is one run of a task.
 type TaskAttempt struct {
@@ -71,8 +71,6 @@ type TaskAttempt struct {
 	Input, Checkpoint  []byte // must not be modified
 	Outputs            uint64 // how many outputs the task had emitted when it saved Checkpoint
 	HasJournal         bool
-	IsWorkflow         bool             // an earlier attempt has begun a step or a wait, or may have
-	MayHaveSteps       bool             // the task counts as a workflow if this attempt is lost
 	Hold               *wire.FailedWork // why the task is held, or nil
 	NotePayload        func(bytes int)  // if set, counts a large report or call as the attempt's memory
 }
@@ -96,7 +94,7 @@ type TaskProgress struct {
 // input.
 func (tx *Tx) StartTask(name, key string, input []byte) error {
 	switch {
-	case tx.over.guard.Tasks == nil || !wire.IsAppTask(name) && tx.over.guard.Tasks.Policy(tx.Session(), name) == nil:
+	case tx.over.guard.Tasks == nil || !wire.IsAppTask(name) && !tx.over.guard.Tasks.HasTask(name):
 		return wire.Errorf(wire.Code_BAD_REQUEST, "the task %q is registered with another Mux than this node's", name)
 	case len(key) > TaskKeyBytesMax || key != strings.ToValidUTF8(key, ""):
 		return wire.Errorf(wire.Code_BAD_KEY, "the key of a task has at most %d bytes of UTF-8", TaskKeyBytesMax)
@@ -105,7 +103,7 @@ func (tx *Tx) StartTask(name, key string, input []byte) error {
 	case tx.Timer(wire.TaskTimer(name, key)).KeepsResult():
 		return wire.Errorf(
 			wire.Code_TASK_RUNNING,
-			"the result handler of the task %q with the key %q has failed, and the result is kept: run baton session retry, or cancel the task",
+			"the result handler of the task %q with the key %q has failed, and the result is kept: see baton session show, or cancel the task",
 			name,
 			key,
 		)
@@ -183,11 +181,10 @@ func (tx *Tx) ApplyTaskReport(report *wire.TaskReport) (*wire.TaskReceipt, error
 		next.AfterUs, state.Losses = report.GetRetryUs(), cmp.Or(report.GetLosses(), state.GetLosses())
 		if report.GetPostponed() {
 			state.Attempts--
-		} else if report.GetSteps() == nil {
-			state.MayHaveSteps = false
 		}
 	case report.GetResult() != nil:
 		state.Result, state.Checkpoint, state.CheckpointOutputs = report.GetResult(), nil, 0
+		state.HasGivenUp = report.GetHasGivenUp()
 	case report.GetHasCheckpoint():
 		state.Checkpoint, state.CheckpointOutputs = report.GetCheckpoint(), report.GetCheckpointOutputs()
 		state.Losses = cmp.Or(report.GetLosses(), state.GetLosses())

@@ -127,22 +127,6 @@ func (tx *Tx) allTimers() []*wire.Timer {
 	return timersAfter(tx.over.base, slices.Concat(tx.over.timers, tx.timers))
 }
 
-// DropFailedWork removes the record of failed work that a timer has kept for an operator to retry or discard. It
-// cancels the timer too, unless the timer is a recurring alarm, or a stream whose client may still read. The bytes of a
-// cancelled timer no longer count towards the limit of the state's size.
-func (tx *Tx) DropFailedWork(t *wire.Timer) error {
-	if stream := t.GetState().GetStream(); stream != nil && !stream.GetReleased() {
-		return tx.ChangeTimer(AfterCloseHook(t))
-	}
-	change := &wire.TimerChange{Id: t.GetId(), Cancel: true}
-	if state := CloneState(t); state.GetEveryUs() != 0 {
-		state.Kept = nil
-		change = &wire.TimerChange{Id: t.GetId(), KeepPayload: true, DueUs: t.GetDueUs(), State: state}
-	}
-	tx.over.releaseBytes(t)
-	return tx.ChangeTimer(change)
-}
-
 // CloneState returns a copy of a timer's state that the caller may change.
 func CloneState(t *wire.Timer) *wire.TimerState {
 	state := &wire.TimerState{}

@@ -82,7 +82,7 @@ func (a *Attempt) SaveCheckpoint(value []byte) error {
 		return err
 	}
 	_, err := a.reporter.sendAfterOutputs(&wire.TaskReport{HasCheckpoint: true, Checkpoint: value})
-	return err
+	return cmp.Or(err, a.Steps.Err())
 }
 
 // Call commits the attempt's queued outputs, and then calls a method of the task's session. The call takes effect once.

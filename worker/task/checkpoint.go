@@ -3,6 +3,7 @@ package task
 import (
 	"bytes"
 	"cmp"
+	"time"
 
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/worker/handler"
@@ -40,6 +41,9 @@ func (s *Steps) sendReport(report *wire.TaskReport) (receipt []byte, _ error) {
 	s.info.Losses = report.GetLosses()
 	if s.limit.cutOff() == nil {
 		s.limit.renew()
+	}
+	if s.runner.isSuspending.Load() {
+		_ = s.end(PostponedError{After: time.Millisecond})
 	}
 	return receipt, nil
 }

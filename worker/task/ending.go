@@ -28,6 +28,8 @@ func (w waiting) Error() string {
 
 func (waiting) Unwrap() error { return context.Canceled }
 
+var errLastAttemptLost = errors.New("the last attempt of a step was lost, and may have had its effect")
+
 // held ends an attempt whose task cannot go on with its present code.
 type held struct{ reason string }
 
@@ -65,7 +67,7 @@ func (s *Steps) planEnd(err error) (*wire.TaskReport, error) {
 
 	// Whatever has ended the attempt, the next one must not repeat a step that Baton has refused.
 	for _, key := range slices.Sorted(maps.Keys(s.running)) {
-		if hasCode(s.running[key], PermanentRefusals...) {
+		if handler.HasCode(s.running[key], handler.PermanentRefusals...) {
 			return s.planStop(fmt.Sprintf("Baton has refused the result or a request of %s: %v", describeKey(key), s.running[key]), err)
 		}
 	}
@@ -79,19 +81,25 @@ func (s *Steps) planEnd(err error) (*wire.TaskReport, error) {
 	case held:
 		return s.planHold(reason.reason, err)
 	}
-	failsAsPlainTask := err != nil && !s.isWorkflow() && !hasCode(err, wire.Code_STEP_MISUSE)
-	if err == nil || isPostponed(err) || failsAsPlainTask {
-		report := planRetry(&s.info, err)
-		if len(s.running) > 0 {
-			report.Steps = s.describePending(err)
-		}
-		return report, err
+	switch postponed, isPostponed := errors.AsType[PostponedError](err); {
+	case err == nil:
+		return &wire.TaskReport{}, nil
+	case isPostponed:
+		return &wire.TaskReport{Steps: s.describePending(err), Postponed: true, RetryUs: delayUS(postponed.After)}, err
+	case err == errLastAttemptLost:
+		return s.planStop(err.Error(), err)
 	}
 	return s.planFailure(err)
 }
 
-// isWorkflow reports whether the task has begun a step or a wait. s.mu is held.
-func (s *Steps) isWorkflow() bool { return s.info.IsWorkflow || len(s.replay.names) > 0 }
+// isPlain reports whether the task has reached no step and no wait. s.mu is held.
+func (s *Steps) isPlain() bool { return len(s.replay.names) == 0 }
+
+// isLimited reports whether the task is plain, and its application prefers an error to a long wait. s.mu is held.
+func (s *Steps) isLimited() bool { return s.isPlain() && s.info.Policy.Attempts != 0 }
+
+// usedAttempts returns how many attempts of the task or of its present step count, including this one. s.mu is held.
+func (s *Steps) usedAttempts() uint32 { return s.info.Number - s.info.Losses.GetExcused() }
 
 // isPastReplay reports whether the attempt has done something that the next attempt would do again. s.mu is held.
 func (s *Steps) isPastReplay() bool {
@@ -100,29 +108,45 @@ func (s *Steps) isPastReplay() bool {
 
 // isFinal reports whether a step that has failed with err gets that error as its outcome. s.mu is held.
 func (s *Steps) isFinal(err error) bool {
-	return isDecision(err) || !needsOtherCode(err) && s.info.Policy.IsLastOfStep(s.info.Number-s.info.Losses.GetExcused())
+	isLast := s.stepAttempts != 0 && s.usedAttempts() >= s.stepAttempts
+	return handler.IsDecision(err) || isLast && !handler.NeedsOtherCode(err)
 }
 
-// planFailure is planEnd for a workflow whose attempt has failed. Only the application ends a workflow (W12). s.mu is held.
+// passesOnGivenUpStep reports whether the task ends with the error of a step that has a limit. s.mu is held.
+func (s *Steps) passesOnGivenUpStep(err error) bool {
+	return s.stepAttempts != 0 && wire.AsError(err).App() == ""
+}
+
+// planFailure is planEnd for an attempt that has failed. Only the application ends a task (W12). s.mu is held.
 func (s *Steps) planFailure(err error) (*wire.TaskReport, error) {
 	subject := "the code outside the steps"
 	if len(s.running) > 0 {
 		subject = describeKey(s.firstRunning())
+	} else if s.isPlain() {
+		subject = "the task"
 	}
 	reason := fmt.Sprintf("%s fails: %v", subject, err)
-	if hasCode(err, wire.Code_STEP_MISUSE) {
+	isMisuse := handler.HasCode(err, wire.Code_STEP_MISUSE)
+	if isMisuse {
 		reason = handler.ErrorOutcome(err).Error.Message
 	}
 	lost, isLost := errors.AsType[LostError](err)
+	isPlain, isRefused := s.isPlain() && !isMisuse, handler.HasCode(err, handler.PermanentRefusals...)
+	used := s.info.Number - cmp.Or(lost.Losses, s.info.Losses).GetExcused()
 	switch {
-	case isLost && lost.Losses.GetExcused() == 0:
+	case len(s.running) == 0 && handler.IsDecision(err):
+		return &wire.TaskReport{HasGivenUp: s.passesOnGivenUpStep(err)}, err
+	case isPlain && handler.HasCode(err, wire.Code_STREAM_ENDED, wire.Code_WAIT_ENDED): // nobody needs the rest
+		return &wire.TaskReport{}, err
+	case isPlain && s.isLimited() && (isRefused || s.info.Policy.IsLast(used)):
+		return &wire.TaskReport{HasGivenUp: true}, err
+	case isLost && lost.Losses.GetExcused() == 0 && !s.isLimited():
 		return s.planStop(subject+" keeps killing its app", err)
 	case isLost:
-		return s.planStepRetry(reason, err, lost.Losses, lost.After), err
-	case s.isPastReplay() && hasCode(err, PermanentRefusals...):
+		return s.planRetry(reason, err, lost.Losses, lost.After), err
+	case isRefused && (isPlain || s.isPastReplay()):
 		return s.planStop(reason, err)
-	case len(s.running) == 0 && isDecision(err):
-		return &wire.TaskReport{}, err
+	case isPlain:
 	case len(s.running) == 0:
 		return s.planHold(reason, err)
 	case s.over == nil && s.isFinal(err):
@@ -134,20 +158,21 @@ func (s *Steps) planFailure(err error) (*wire.TaskReport, error) {
 		return &wire.TaskReport{Steps: steps, RetryUs: 1}, err
 	}
 	// The process has survived this attempt, so the step is no longer suspected of the earlier losses.
-	return s.planStepRetry(reason, err, &wire.TaskLosses{Excused: s.info.Losses.GetExcused()}, 0), err
+	return s.planRetry(reason, err, &wire.TaskLosses{Excused: s.info.Losses.GetExcused()}, 0), err
 }
 
-// planStepRetry returns the report after which the running steps are tried again. losses and after are as in
+// planRetry returns the report after which the task or its running steps are tried again. losses and after are as in
 // LostError. s.mu is held.
-func (s *Steps) planStepRetry(reason string, err error, losses *wire.TaskLosses, after time.Duration) *wire.TaskReport {
+func (s *Steps) planRetry(reason string, err error, losses *wire.TaskLosses, after time.Duration) *wire.TaskReport {
 	used := s.info.Number - losses.GetExcused()
-	if s.progress != nil && !errors.As(err, new(LostError)) {
+	if s.progress != nil && !s.isLimited() && !errors.As(err, new(LostError)) {
 		// A new checkpoint excuses the earlier attempts, but a step that keeps failing must still slow down and be listed.
 		used = s.info.Number
 	}
 	steps := s.describePending(err)
-	if used >= handler.DefaultAttempts || s.info.Hold != nil {
+	if used >= handler.ListedAfter || s.info.Hold != nil {
 		steps.Hold = s.newHold(reason)
+		steps.Hold.PastReplay = steps.Hold.PastReplay || s.isPlain()
 	}
 	pause := cmp.Or(after, handler.Backoff(s.info.Policy.Backoff, used, s.info.Session+s.info.Key))
 	return &wire.TaskReport{Steps: steps, Losses: losses, RetryUs: delayUS(pause)}
@@ -195,6 +220,7 @@ func (s *Steps) planHold(reason string, err error) (*wire.TaskReport, error) {
 func (s *Steps) planStop(reason string, err error) (*wire.TaskReport, error) {
 	report, err := s.planHold(reason, err)
 	report.Steps.Hold.NeedsRetry = true
+	report.Steps.Hold.PastReplay = true
 	report.RetryUs = delayUS(wire.AlarmDelayMax)
 	return report, err
 }
@@ -206,8 +232,8 @@ func (s *Steps) planWithoutSpace(err error) (*wire.TaskReport, error) {
 	if wire.CodeOf(err) == wire.Code_STATE_TOO_LARGE {
 		err = wire.Errorf(wire.Code_STATE_TOO_LARGE, "the task's result or checkpoint does not fit the session's state")
 	}
-	if !s.isWorkflow() {
-		return &wire.TaskReport{}, err
+	if s.isLimited() {
+		return &wire.TaskReport{HasGivenUp: true}, err
 	}
 	report, err := s.planStop(wire.AsError(err).Message, err)
 	report.Steps.Outcomes = nil
@@ -215,22 +241,6 @@ func (s *Steps) planWithoutSpace(err error) (*wire.TaskReport, error) {
 }
 
 func isPostponed(err error) bool { return errors.As(err, new(PostponedError)) }
-
-// planRetry returns the last report of an attempt that has ended with err, which is nil after a success. If the task is
-// to be tried again, the report has the delay until then. The failures of workflows are left to planFailure.
-func planRetry(a *handler.TaskAttempt, err error) *wire.TaskReport {
-	report, losses, after := &wire.TaskReport{}, a.Losses, time.Duration(0)
-	if postponed, ok := errors.AsType[PostponedError](err); ok {
-		return &wire.TaskReport{Postponed: true, RetryUs: delayUS(postponed.After)}
-	}
-	if lost, ok := errors.AsType[LostError](err); ok {
-		report.Losses, losses, after = lost.Losses, lost.Losses, lost.After
-	}
-	if used := a.Number - losses.GetExcused(); err != nil && !a.Policy.IsLast(used) && !isPermanent(err) {
-		report.RetryUs = delayUS(cmp.Or(after, handler.Backoff(a.Policy.Backoff, used, a.Session)))
-	}
-	return report
-}
 
 // delayUS returns a delay for wire.TaskReport.RetryUs, which must not be 0.
 func delayUS(d time.Duration) uint64 { return uint64(max(d.Microseconds(), 1)) }

@@ -30,9 +30,9 @@ type Definition struct {
 
 // Apps runs the tasks of apps; see package app.
 type Apps interface {
-	// TaskPolicy returns the limits that the session's app has declared for the attempts of a task. It returns nil if
-	// the task must wait, because no connected app has it.
-	TaskPolicy(session, name string) *handler.TaskPolicy
+	// TaskPolicy returns the limits that the session's app has declared for the attempts of a task. It fails as
+	// handler.TaskRunner.Policy does.
+	TaskPolicy(session, name string) (handler.TaskPolicy, error)
 	// RunTask runs one attempt of a task in an app, and returns the encoded result. Besides the task's own error, it
 	// may return a PostponedError or a LostError.
 	RunTask(*Attempt) ([]byte, error)
@@ -89,10 +89,8 @@ type Runner struct {
 	cancel context.CancelCauseFunc
 
 	ok, retried, failed, superseded, waited, held atomic.Uint64
-	isDraining                                    atomic.Bool
+	isDraining, isSuspending                      atomic.Bool
 	backlog                                       atomic.Int64 // see reporter.nodeBacklog
-	// withSteps has the names of the tasks that have begun a step on this node.
-	withSteps sync.Map
 
 	mu      sync.Mutex
 	running int
@@ -110,24 +108,21 @@ func NewRunner(cfg Config) *Runner {
 }
 
 // Policy implements handler.TaskRunner.
-func (r *Runner) Policy(session, name string) *handler.TaskPolicy {
+func (r *Runner) Policy(session, name string) (handler.TaskPolicy, error) {
 	if d := r.cfg.Tasks[name]; d != nil {
-		return &d.TaskPolicy
+		return d.TaskPolicy, nil
 	}
 	if r.cfg.Apps != nil && wire.IsAppTask(name) {
 		return r.cfg.Apps.TaskPolicy(session, name)
 	}
-	return nil
+	return handler.TaskPolicy{}, wire.Errorf(wire.Code_UNKNOWN_METHOD, "the node's build has no task %q", name)
 }
 
 // HasTasks implements handler.TaskRunner.
 func (r *Runner) HasTasks() bool { return len(r.cfg.Tasks) > 0 }
 
-// UsesSteps implements handler.TaskRunner.
-func (r *Runner) UsesSteps(name string) bool {
-	_, ok := r.withSteps.Load(name)
-	return ok
-}
+// HasTask implements handler.TaskRunner.
+func (r *Runner) HasTask(name string) bool { return r.cfg.Tasks[name] != nil }
 
 // IsDraining implements handler.TaskRunner.
 func (r *Runner) IsDraining() bool { return r.isDraining.Load() }
@@ -182,6 +177,13 @@ func (r *Runner) Stats() Stats {
 // Drain makes each attempt that has steps end after its present step, and lets no further attempt begin, because the
 // node's end would cut it off. The tasks continue at the next owners of their sessions.
 func (r *Runner) Drain() { r.isDraining.Store(true) }
+
+// Suspend is like Drain, but attempts also end at their next checkpoint. It is for a node whose sessions stay, so that all of
+// their new tasks wait for its restart.
+func (r *Runner) Suspend() {
+	r.Drain()
+	r.isSuspending.Store(true)
+}
 
 // Close cancels all attempts, and does not wait for them. They report nothing more: their tasks
 // continue on another node when this node's incarnation has ended.

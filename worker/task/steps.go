@@ -48,11 +48,12 @@ type Steps struct {
 	examples examples
 	// running has the keys of the last request that have no outcome yet. The value is the error of a step that has
 	// failed, and that the next attempt runs again.
-	running   map[string]error
-	isGroup   bool // the last request has several steps
-	outside   use  // how the task has used its session outside a step, if it has
-	isLeaving bool
-	over      error // why the attempt has ended early; it replaces the result of the task's function
+	running      map[string]error
+	stepAttempts uint32 // the limit for the steps of the last request, or 0
+	isGroup      bool   // the last request has several steps
+	outside      use    // how the task has used its session outside a step, if it has
+	isLeaving    bool
+	over         error // why the attempt has ended early; it replaces the result of the task's function
 }
 
 func newSteps(info handler.TaskAttempt, r *reporter, limit *timeLimit, runner *Runner) *Steps {
@@ -134,22 +135,22 @@ type Answer struct {
 	IdempotencyKey string
 }
 
-// Begin asks for one step, or for a group of steps that run together. It returns an answer for each key.
-func (s *Steps) Begin(keys []string) ([]Answer, error) {
-	answers, mustReport, err := s.begin(keys)
+// Begin asks for one step, or for a group of steps that run together. It returns an answer for each key. attempts limits
+// the attempts of these steps, unless it is 0.
+func (s *Steps) Begin(keys []string, attempts uint32) ([]Answer, error) {
+	answers, mustReport, err := s.begin(keys, attempts)
 	if !mustReport {
 		return answers, err
 	}
-	s.runner.withSteps.Store(s.reporter.info.Name, true)
-	if _, err := s.reporter.sendAfterOutputs(&wire.TaskReport{Steps: &wire.StepReport{Begins: true}}); err != nil {
+	if _, err := s.reporter.sendAfterOutputs(&wire.TaskReport{Steps: &wire.StepReport{}}); err != nil {
 		return nil, s.abort(err)
 	}
 	return answers, nil
 }
 
-// begin also returns whether the session must learn that a step begins: because it could not tell otherwise that the
-// task is a workflow, or because operators would see a hold that is over until the step has ended.
-func (s *Steps) begin(keys []string) (answers []Answer, mustReport bool, _ error) {
+// begin also returns whether the session must learn that a step begins, because operators would see a hold that is over
+// until the step has ended.
+func (s *Steps) begin(keys []string, attempts uint32) (answers []Answer, mustReport bool, _ error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if err := s.checkRequest(keys); err != nil {
@@ -162,14 +163,15 @@ func (s *Steps) begin(keys []string) (answers []Answer, mustReport bool, _ error
 		if s.isLeaving || s.runner.isDraining.Load() {
 			return nil, false, s.end(PostponedError{After: time.Millisecond})
 		}
-		mustReport = !s.info.MayHaveSteps
-		s.info.MayHaveSteps = true
+		if attempts != 0 && s.usedAttempts() > attempts && !s.info.Hold.GetPastReplay() {
+			return nil, false, s.end(errLastAttemptLost)
+		}
 		if s.info.Hold != nil && !s.info.Hold.GetPastReplay() {
 			mustReport = true
 			s.info.Hold = nil
 		}
 	}
-	s.isGroup = len(keys) > 1
+	s.isGroup, s.stepAttempts = len(keys) > 1, attempts
 	answers = make([]Answer, len(keys))
 	for i, key := range keys {
 		if s.replay.hasOutcome(key) {
@@ -400,7 +402,7 @@ func (s *Steps) finishStep(key string, err error) error {
 // the handler takes effect once in all attempts. An error with the application's own code is the handler's answer, and
 // is not retried. A refusal by Baton holds the task. The outcome is nil if TakePage has returned it.
 func (s *Steps) Commit(key, method string, payload []byte) (json.RawMessage, error) {
-	answers, err := s.Begin([]string{key})
+	answers, err := s.Begin([]string{key}, 0)
 	if err != nil {
 		return nil, err
 	}

@@ -175,7 +175,7 @@ async function showSession() {
     ),
     part(
       'Failures',
-      'kept until baton session retry or baton session discard',
+      'listed until it succeeds, or until baton session discard',
       failures,
       ['Work', f => [f.kind, ' ', ownName(f.name)]],
       ['Error', f => [span('bad', words(f.code)), ' ', f.message]],

@@ -93,7 +93,7 @@ async def pass_through(place, annotation, value):
     take = getattr(app.type, place if place in ("task", "alarm") else "call")(receiver())
     app.type.task(ask)
     if place == "result":
-        app.type.done(app.type.task(give))(take_outcome)
+        app.type.done(app.type.task(attempts=1)(give))(take_outcome)
     elif place == "reply":
         app.type.query(give)
     write = {

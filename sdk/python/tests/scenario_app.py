@@ -20,10 +20,9 @@ class State:
     hooks: dict[str, Any] = field(default_factory=dict)
 
 
-def fail(run, code=None, message="no", repeat=1, first=math.inf, permanent=False, permanentFirst=0):
+def fail(run, code=None, message="no", repeat=1, first=math.inf, permanent=False):
     if run > first:
         return
-    permanent = permanent or 0 < run <= permanentFirst
     if code:
         raise baton.AppError(code, message * repeat, permanent=permanent)
     raise (baton.PermanentError if permanent else RuntimeError)(message * repeat)

@@ -48,7 +48,7 @@ class World:
             hosts += host
             headers = {"Baton-Node": host, "Baton-Owner": self.moved.get(id, id[0])} if self.names_owners else {}
             with pytest.raises(StopIteration):
-                operation.send(httpx.Response(200, headers=headers))
+                operation.send(httpx.Response(200, headers=headers, request=request))
             await_probes()
         return hosts
 

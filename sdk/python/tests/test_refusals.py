@@ -90,7 +90,7 @@ TASKS = {
     "failed fallback": (fall_back, 3, "handler_error"),
     "unknown method": (lambda t: t.call("of_the_next_version"), 3, "unknown_method"),
     "full disk": (refused_call("budget_exceeded"), 3, "handler_error"),
-    "quota": (lambda t: fail(baton.AppError("quota_exceeded")), 3, "quota_exceeded"),
+    "own error": (lambda t: fail(baton.AppError("quota_exceeded")), 1, "quota_exceeded"),
 }
 
 

@@ -1,5 +1,6 @@
 """On each way through an older app, the fields of a newer one stay, or the work fails visibly."""
 
+import contextlib
 from typing import Any, Literal
 
 import pytest
@@ -49,15 +50,10 @@ class Shop:
             else:
                 await take(tx, outcome.result)
 
-        @shop.on_failure
-        async def keep(tx, failure):
-            self.errors.append(failure.error.message)
-            raw.set(tx, "failed", failure.outcome.result if failure.outcome else failure.input)
-
         self.take = shop.call(take)
         self.wake = shop.alarm(wake)
-        self.work = shop.task(work)
-        self.relay = shop.task(relay)
+        self.work = shop.task(attempts=5)(work)
+        self.relay = shop.task(attempts=5)(relay)
         shop.done(work)(done)
         shop.done(relay)(done)
 
@@ -164,7 +160,7 @@ async def test_older_app_edits_moves_deletes_unread_and_closes():
 
 @pytest.mark.parametrize("converts", [False, True])
 @pytest.mark.parametrize("way", ["alarm", "message", "result"])
-async def test_stored_input_is_stored_whole_or_reaches_on_failure_whole(way, converts):
+async def test_stored_input_is_stored_whole_or_waits_for_code_that_can(way, converts):
     new = Shop(is_newer=True)
     old = Shop(is_newer=False)
     session = TestCluster(new.type).open(new.type, "shop:1")
@@ -186,11 +182,14 @@ async def test_stored_input_is_stored_whole_or_reaches_on_failure_whole(way, con
     if way == "alarm":
         await new.call(session, begin)
     session._driver.replace_app([old.type])
-    if way != "alarm":
-        await old.call(session, begin)
-    await session.run_tasks()
-    await session.advance(120)
-    assert session.items(raw) == {"failed" if converts else "k": ORDER}
+    with pytest.raises(baton.BatonError, match="would lose") if converts else contextlib.nullcontext():
+        if way != "alarm":
+            await old.call(session, begin)
+        await session.run_tasks()
+        await session.advance(120)
+    old.convert = lambda order: order
+    await session.advance(600)
+    assert session.items(raw) == {"k": ORDER}
     assert len(old.effects) == (way == "result")
 
 

@@ -52,7 +52,7 @@ async def plan(tx, text: str):
 @room.alarm
 async def ring(tx, text: str):
     if text == "bad":
-        raise ValueError("cannot ring")
+        raise baton.AppError("broken", "cannot ring")
     tx.state.log.append(text)
 
 
@@ -112,8 +112,8 @@ async def test_alarms():
     await session.call(plan, "tea")
     await session.call(plan, "bad")
     await session.advance(25)
-    assert (session.state.log, session.alarms["ring", "tea"]) == (["tea", "tea"], 5)
-    await session.advance(20)  # the retries of the other alarm end meanwhile
+    assert (session.state.log.count("tea"), session.alarms["ring", "tea"]) == (2, 5)
+    await session.advance(20)
     assert sorted(session.state.log) == ["alarm ring: cannot ring", *["tea"] * 4]
     assert session.alarms == {("ring", "tea"): 5}
     with pytest.raises(baton.InvalidRequestError, match="does not expire"):
@@ -224,7 +224,7 @@ async def test_new_checkpoint_restarts_the_count_of_attempts():
     feed = baton.SessionType("feed", ttl=3600)
     resumes = []
 
-    @feed.task
+    @feed.task(attempts=5)
     async def read(t):
         resumes.append(t.resume)
         await t.checkpoint(min(t.attempt, 8))

@@ -518,7 +518,7 @@ def test_exclusion_outside_a_model_is_refused_at_once(declare, exclusion):
             use()
 
 
-async def test_unset_none_stays_unset_in_inputs():
+async def test_unset_fields_stay_unset_in_inputs():
     class Patch(BaseModel):
         kind: Literal["patch"] = "patch"
         a: int | None = None
@@ -530,8 +530,9 @@ async def test_unset_none_stays_unset_in_inputs():
     patch.tags.append("new")
     for place in ["input", "task", "result", "alarm", "message"]:
         [back] = await pass_through(place, list[Patch], [patch])
-        assert back.model_dump(exclude_unset=True) == {"kind": "patch", "a": None, "c": 3, "tags": ["new"]}, place
-    assert baton._codec.dump_input(patch, reveals=True) == {"kind": "patch", "a": None, "c": 3, "tags": ["new"]}
+        defaults = {"c": 3} if place == "result" else {}
+        assert back.model_dump(exclude_unset=True) == {"kind": "patch", "a": None, "tags": ["new"], **defaults}, place
+    assert baton._codec.dump_input(patch, reveals=True) == {"kind": "patch", "a": None, "tags": ["new"]}
 
 
 async def test_containers_come_back_as_their_annotations_say():
@@ -881,10 +882,10 @@ async def test_waiting_value_survives_a_deploy(kind):
         getattr(app.type, "call" if kind == "message" else kind)(take)
     handler = baton._handlers.handler_of(give if kind == "result" else take)
     write = {
-        "alarm": lambda tx: tx.set_alarm(take, new(), after=1),
-        "task": lambda tx: tx.start_task(take, new()),
+        "alarm": lambda tx: tx.set_alarm(take, new(cents=900), after=1),
+        "task": lambda tx: tx.start_task(take, new(cents=900)),
         "result": lambda tx: tx.start_task(give),
-        "message": lambda tx: tx.send("s:test", take, new()),
+        "message": lambda tx: tx.send("s:test", take, new(cents=900)),
     }[kind]
 
     def write_and_roll_back(tx):

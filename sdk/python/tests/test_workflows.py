@@ -361,7 +361,7 @@ async def test_failed_step_of_a_group_is_retried_alone():
         results = await t.all({"a": functools.partial(run, "a", 2), "b": functools.partial(run, "b", 0)})
         return [*results, await t.step("c", functools.partial(run, "c", 1))]
 
-    assert (await Flow(checkout, attempts=3).start()).result == ["a", "b", "c"]
+    assert (await Flow(checkout).start()).result == ["a", "b", "c"]
     assert [run[:2] for run in runs] == [("a", 1), ("b", 1), ("a", 2), ("a", 3), ("c", 1), ("c", 2)]
     assert len({(name, key) for name, _, key in runs}) == len({key for _, _, key in runs}) == 3
 
@@ -380,8 +380,8 @@ async def test_errors_are_the_same_after_a_deploy_and_end_the_task(ran, caplog):
         errors = []
         for request in [
             lambda: t.step("own", fail("own", baton.AppError("declined", "no money", permanent=True))),
-            lambda: t.step("other", fail("other", OSError("no connection"))),
-            lambda: t.step("cancelled", fail("cancelled", asyncio.CancelledError())),
+            lambda: t.step("other", fail("other", OSError("no connection")), attempts=2),
+            lambda: t.step("cancelled", fail("cancelled", asyncio.CancelledError()), attempts=2),
             lambda: t.commit("refused", pay, -1),
         ]:
             try:
@@ -392,8 +392,8 @@ async def test_errors_are_the_same_after_a_deploy_and_end_the_task(ran, caplog):
         await t.sleep("pause", 60)
         await t.all({"fine": ran.step("fine"), "last": fail("last", baton.AppError("sold_out", "no tea"))})
 
-    flow = await Flow(checkout, attempts=2).start()
-    flow.deploy(checkout, attempts=2)
+    flow = await Flow(checkout).start()
+    flow.deploy(checkout)
     await flow.session.advance(DAY)
     expected = [
         (baton.AppError, "declined", "no money"),
@@ -613,9 +613,9 @@ async def test_each_step_has_its_own_attempts_and_checkpoint_across_a_crash():
 
         for name in "ab":
             with suppress(baton.AppError):
-                await t.step(name, run)
+                await t.step(name, run, attempts=3)
 
-    flow = Flow(checkout, attempts=3)
+    flow = Flow(checkout)
     await flow.start()
     # The attempt that was lost with its app does not count.
     assert seen == [(1, None), (2, "a"), (3, "a"), (4, "a"), (1, None), (2, "b"), (3, "b")]
@@ -633,11 +633,11 @@ async def test_time_limit_applies_to_each_step():
         for name in "abc":
             await t.step(name, work)
         try:
-            await t.step("endless", work)
+            await t.step("endless", work, attempts=1)
         except baton.AppError as error:
             return error.code
 
-    flow = Flow(checkout, attempts=1, timeout=60)
+    flow = Flow(checkout, timeout=60)
     running = asyncio.create_task(flow.start())
     for _ in "abc":
         proceed = await began.get()

@@ -185,6 +185,8 @@ export function defineChat<S extends object = {}, C extends Record<string, Colle
     tasks: {
       answer: task((t: AnswerTask, identity: string) => writeAnswer(t, identity, answerOptions), {
         timeoutMs: timeoutMs + timeoutMarginMs,
+        attempts: 5, // a person waits for the answer
+        doneAttempts: 5,
         async done(tx: ChatTx, { result, error }) {
           await endAnswer(tx, error ? errorTextOf(error) : result)
           await ends.report(tx, outcomeOf(tx))

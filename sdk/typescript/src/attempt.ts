@@ -75,7 +75,7 @@ function createContext(
     stream: id => ({ send: (message, checkpoint) => report('send', encodeSend(id, message, checkpoint)) }),
     state: () =>
       channel.read({ state: true }, page => ({ ...type.shape.createObject(new Draft(toState(page.state ?? {}))) })),
-    step: (name, run) => workflow.begin(() => workflow.step(name, run)),
+    step: (name, run, options) => workflow.begin(() => workflow.step(name, run, options?.attempts)),
     all: steps => workflow.begin(() => workflow.all(steps)),
     commit: (name, call, input) => workflow.begin(() => workflow.commit(name, encodeCall(type, call, input))),
     waitFor: (name, options) => workflow.begin(() => workflow.waitFor(name, options?.timeoutMs)),

@@ -404,14 +404,14 @@ export interface TaskMembers<Checkpoint, S, Outgoing = any> {
    * or undefined. The name has 1 to 256 bytes, and differs from those of the task's other steps and waits.
    *
    * `run` is called at least once. The task's `backoffMs` and `timeoutMs` apply to each step. It is retried until it
-   * succeeds, throws a PermanentError or an AppError, or has used the `attempts` that you have set. The step then rejects
+   * succeeds, throws a PermanentError or an AppError, or has used the `attempts` that you give it. The step then rejects
    * with an AppError that has only the code and the message of the error. If it is not caught, that error ends the task.
    *
    * Await each step or wait before you begin the next. Until the task's last step or wait has ended, read the session
    * and use `call` and `emit` only inside steps. Otherwise the task is held. If the attempt ends during
    * the step, for example to be retried, the promise never settles.
    */
-  step<Result>(name: string, run: StepFunction<Result>): Promise<Awaited<Result>>
+  step<Result>(name: string, run: StepFunction<Result>, options?: { attempts?: number }): Promise<Awaited<Result>>
   /**
    * Runs up to 1,000 steps concurrently, and resolves to their results when all have ended. A step that fails is
    * retried without the others. If steps fail permanently, the promise rejects with the error of the first such step in

@@ -41,15 +41,16 @@ export interface QueryOptions extends CallOptions {
 export interface TaskOptions<Result, Done = Tx<any>> {
   /**
    * Runs in a transaction when the task has ended, to apply the task's result or error to the session exactly once. If
-   * `done` throws, it is retried. If it keeps failing, the session type's `onFailure` hook is called.
+   * `done` throws, it is retried like an alarm.
    */
   done?: (tx: Done, outcome: TaskOutcome<Result>) => unknown
   /**
-   * The maximum number of attempts of the task, or of each step in a workflow. The default is 5, and for a step
-   * there is no limit. A limit also applies to a compensation, so to give up on one step, check `t.attempt` in it
-   * instead. Even with 1, the task runs again if its app crashes or disconnects.
+   * The maximum number of attempts of a task without steps. By default there is no limit, except 5 for a task that
+   * feeds a stream. Even with 1, the task runs again if its app crashes or disconnects.
    */
   attempts?: number
+  /** The number of failures of `done` after which `onFailure` gets the outcome. By default there is no limit. */
+  doneAttempts?: number
   /** How long an attempt may run without a new checkpoint or step. The default is ten minutes. */
   timeoutMs?: number
   /**
@@ -268,14 +269,14 @@ export interface Hooks<Context> {
    * AppError, or with `permission_denied` after any other error.
    */
   onJoin?: (tx: Context, member: Member) => unknown
-  /** Runs when a member's last tab has left, or has been without a connection for three seconds, and its streams have closed. */
+  /** Runs when a member's last tab has left, or has been without a connection for 15 seconds, and its streams have closed. */
   onLeave?: (tx: Context, member: Member) => unknown
   /** Runs when the session's TTL has passed. The session then ends, unless the hook sets an alarm or starts a task. */
   onExpiry?: (tx: Context) => unknown
   /**
-   * Runs when an alarm, a task's `done` or a stream's `close` has failed six times or has thrown a permanent error, and
-   * when a message from `tx.send` could not be delivered or was refused by the receiving session. Without this hook, or
-   * if it throws, the session keeps the failed work until an operator retries or discards it.
+   * Runs when an alarm, a task's `done` or a stream's `close` has thrown an AppError or a PermanentError, and
+   * when a message from `tx.send` could not be delivered or was refused by the receiving session. It also runs for a
+   * task without `done` that has used up its `attempts`. Without this hook, those last two are listed as failed work.
    */
   onFailure?: (tx: Context, failure: FailedWork) => unknown
 }

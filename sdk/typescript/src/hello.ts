@@ -33,6 +33,8 @@ export function encodeHello(types: ReadonlyMap<string, SessionType>, appName: st
           attempts: options?.attempts,
           timeout_ms: options?.timeoutMs,
           backoff_ms: options?.backoffMs,
+          ...(!options?.done && { no_done: true }),
+          ...(options?.doneAttempts && { done_attempts: options.doneAttempts }),
         })),
         ...(type.streams.size > 0 && { streams: describe(type.streams, ({ end }) => (end ? { on_end: true } : {})) }),
         ...(type.stateVersion > 0 && { state_version: type.stateVersion }),

@@ -61,8 +61,10 @@ export class Workflow {
     }
   }
 
-  step(name: string, run: StepFunction): Promise<any> {
-    return this.#runSteps([[name, run]], ([outcome]) => resultOf(outcome!))
+  step(name: string, run: StepFunction, attempts?: number): Promise<any> {
+    if (attempts !== undefined && !(Number.isInteger(attempts) && attempts >= 1 && attempts <= 1000))
+      throw new InvalidValueError(`attempts must be 1 to 1000, not ${attempts}`)
+    return this.#runSteps([[name, run]], ([outcome]) => resultOf(outcome!), attempts)
   }
 
   all(steps: readonly NamedStep[]): Promise<any> {
@@ -133,7 +135,7 @@ export class Workflow {
     )
   }
 
-  #runSteps<T>(steps: readonly NamedStep[], convert: (outcomes: JournalEntry[]) => T): Promise<T> {
+  #runSteps<T>(steps: readonly NamedStep[], convert: (outcomes: JournalEntry[]) => T, attempts?: number): Promise<T> {
     const functions = steps.map(([name, run]) => {
       if (typeof run !== 'function')
         throw new InvalidValueError(`the step "${name}" needs a function: write () => work(), not work()`)
@@ -141,7 +143,8 @@ export class Workflow {
     })
     const keys = functions.map(([key]) => key)
     const begin = async () => {
-      const { run: idempotencyKeys = {} } = await this.#ask('steps', `"steps":${JSON.stringify(keys)}`)
+      const limit = attempts ? `,"attempts":${attempts}` : ''
+      const { run: idempotencyKeys = {} } = await this.#ask('steps', `"steps":${JSON.stringify(keys)}${limit}`)
       this.#checkNotOver()
       const unfinished = functions.filter(([key]) => key in idempotencyKeys)
       await Promise.all(unfinished.map(([key, run]) => this.#runFunction(key, run, idempotencyKeys[key]!)))

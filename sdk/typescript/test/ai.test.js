@@ -563,7 +563,7 @@ test("a chat's onFailure gets the app's alarms", async () => {
   const c = startChat({
     state: { failed: '' },
     calls: { plan: tx => tx.setAlarm('remind', { afterMs: 0 }) },
-    alarms: { remind: () => assert.fail('a bug') },
+    alarms: { remind: () => assert.fail(new AppError('too_late')) },
     onFailure: (tx, { name }) => void (tx.state.failed = name),
   })
   await c.session.call('plan')

@@ -40,8 +40,7 @@ const tasks = {
   "another library's code": [() => fail(Object.assign(new Error(), { code: 'bad_request' })), 3, 'handler_error'],
   'a circular cause': [circular, 3, 'handler_error'],
   'a full disk': [() => fail(new BatonError('budget_exceeded', '')), 3, 'handler_error'],
-  'an own code that Baton has too': [() => fail(new AppError('bad_request')), 3, 'bad_request'],
-  'a quota': [() => fail(new AppError('quota_exceeded')), 3, 'quota_exceeded'],
+  'an own code that Baton has too': [() => fail(new AppError('bad_request')), 1, 'bad_request'],
 }
 
 for (const [name, [work, wanted, code]] of Object.entries(tasks)) {

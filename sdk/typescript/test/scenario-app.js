@@ -10,10 +10,9 @@ function countRun(session, label, key) {
   return (runs.get(session)[label] ??= []).push(key)
 }
 
-function fail(run, { code, message = 'no', repeat = 1, first = Infinity, permanent = false, permanentFirst = 0 }) {
+function fail(run, { code, message = 'no', repeat = 1, first = Infinity, permanent = false }) {
   if (run > first) return
   const text = message.repeat(repeat)
-  permanent ||= run > 0 && run <= permanentFirst
   throw code ? new AppError(code, text, { permanent }) : permanent ? new PermanentError(text) : new Error(text)
 }
 

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { runInNewContext } from 'node:vm'
-import { call, defineSession, list, shape, task } from 'baton-sdk'
+import { AppError, call, defineSession, list, shape, task } from 'baton-sdk'
 import { backEnd } from 'baton-sdk/backend'
 import { testSession } from 'baton-sdk/testing'
 import { z } from 'zod'
@@ -35,13 +35,13 @@ test('alarms and tasks run when the test lets them', async () => {
   assert.deepEqual([session.state.count, session.tasks], [7, []])
 })
 
-test('a failing handler keeps its key, goes to onFailure, and is otherwise kept', async () => {
-  let broken = true,
+test('a failing handler keeps its key and is listed, and its own error goes to onFailure', async () => {
+  let broken = new Error('a bug'),
     charges = 0,
     keys = []
   const apply = (tx, value) => {
     keys.push(tx.fence.idempotencyKey)
-    if (broken) throw new Error('a bug')
+    if (broken) throw broken
     tx.push('applied', value)
   }
   const definition = {
@@ -61,16 +61,16 @@ test('a failing handler keeps its key, goes to onFailure, and is otherwise kept'
   await assert.rejects(kept.call('start'), { code: 'task_running' })
   broken = false
   await kept.retryFailures()
-  assert.deepEqual([kept.pushes.map(push => push.value), keys.length, new Set(keys).size], [['r', 1], 14, 2])
+  assert.deepEqual([kept.pushes.map(push => push.value), new Set(keys).size], [['r', 1], 2])
 
-  broken = true
+  broken = new AppError('refused', 'no')
   const hooked = testSession(
     defineSession({ ttlSeconds: 3600, ...definition, onFailure: (tx, failure) => tx.push('failure', failure) }),
   )
   await hooked.call('start')
   await hooked.advance(60_000)
   await hooked.runTasks()
-  const error = { code: 'handler_error', message: 'a bug' }
+  const error = { code: 'refused', message: 'no' }
   assert.deepEqual(
     hooked.pushes.map(push => push.value),
     [
@@ -131,7 +131,7 @@ test('a new checkpoint restarts the count of attempts', async () => {
       ttlSeconds: 3600,
       state: { result: '' },
       calls: { start: tx => tx.startTask('work') },
-      tasks: { work: task(work, { done: (tx, { result }) => void (tx.state.result = result) }) },
+      tasks: { work: task(work, { attempts: 5, done: (tx, { result }) => void (tx.state.result = result) }) },
     }),
   )
   await session.call('start')

@@ -234,12 +234,12 @@ test("a step's error is the same in the first run and in a replay", async t => {
   const flow = async t => {
     const errors = []
     for (const [name, fail] of Object.entries(failures))
-      errors.push(await t.step(name, () => (runs.push(name), fail())).catch(error => error))
+      errors.push(await t.step(name, () => (runs.push(name), fail()), { attempts: 2 }).catch(error => error))
     errors.push(await t.commit('commit', 'refuse').catch(error => error))
     seen.push(errors)
     await t.sleep('pause', dayMs)
   }
-  const { session, deploy } = await start(t, flow, { attempts: 2, keepsSteps: true })
+  const { session, deploy } = await start(t, flow, { keepsSteps: true })
   await session.runTasks()
   await deploy(flow)
   await session.advance(dayMs)
@@ -478,10 +478,9 @@ test('each step has its own attempts and checkpoint, also across a crash', async
         }
         throw new Error('down')
       }
-      await t.step('a', fail('a')).catch(() => {})
-      await t.step('b', fail('b'))
+      await t.step('a', fail('a'), { attempts: 2 }).catch(() => {})
+      await t.step('b', fail('b'), { attempts: 2 })
     },
-    { attempts: 2 },
   )
   await Promise.all([session.runTasks(), began.then(() => session.crash())])
   // The lost attempt does not count.
@@ -499,9 +498,9 @@ test('the time limit applies to each step', async t => {
     t,
     async t => {
       for (const name of ['a', 'b', 'c']) await t.step(name, () => session.advance(900))
-      return t.step('slow', () => session.advance(1001)).catch(error => error.code)
+      return t.step('slow', () => session.advance(1001), { attempts: 1 }).catch(error => error.code)
     },
-    { timeoutMs: 1000, attempts: 1, keepsSteps: true },
+    { timeoutMs: 1000, keepsSteps: true },
   )
   await session.runTasks()
   assert.deepEqual(session.state.ends, ['task_lost'])

@@ -82,7 +82,7 @@ function historyCard({ changes, acts }) {
 const failuresCard = failures =>
   card(
     'Failures',
-    'kept until baton session retry or baton session discard',
+    'listed until it succeeds, or until baton session discard',
     table(
       failures,
       '',
@@ -92,10 +92,7 @@ const failuresCard = failures =>
         'Work',
         f => [f.kind, ' ', storedName(f.name), !!f.key && [' ', name(f.key)], !!f.to && [' to ', sessionLink(f.to)]],
       ],
-      [
-        'Error',
-        f => [span('bad', words(f.code)), f.later > 0 && span('dim', `, and ${count(f.later)} later occurrences`)],
-      ],
+      ['Error', f => [span('bad', words(f.code)), f.needs_retry && span('dim', ', waits for baton session retry')]],
     ),
   )
 

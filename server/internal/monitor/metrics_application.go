@@ -29,12 +29,8 @@ var (
 		"Attempts of tasks: ok, retried, failed, superseded, waited or held on this node, or found lost by it.",
 		"outcome",
 	)
-	metricTasks           = newMetricDesc("tasks_running", "Attempts of tasks that run on this node now.")
-	metricTaskQueue       = newMetricDesc("task_sessions_waiting", "Sessions of this node in which a due task waits for its turn.")
-	metricMissingHandlers = newMetricDesc(
-		"handlers_missing",
-		"Handlers for which due work waits on this node, because neither its build nor a connected app has them.",
-	)
+	metricTasks        = newMetricDesc("tasks_running", "Attempts of tasks that run on this node now.")
+	metricTaskQueue    = newMetricDesc("task_sessions_waiting", "Sessions of this node in which a due task waits for its turn.")
 	metricHookFailures = newMetricDesc(
 		"hook_failures_total",
 		"Failed runs of hooks that have a transaction, such as OnJoin or the upgrade hook.",
@@ -93,7 +89,7 @@ func (src *Sources) collectApplication(to sink) {
 	to.counter(metricMessages, count(worker.MessageDropped), "dropped")
 	src.View(func(s *state.Reader) {
 		to.gauge(metricInboxes, float64(s.WaitingMessages()))
-		to.gauge(metricFailedWork, float64(s.FailedWork()))
+		to.gauge(metricFailedWork, float64(s.FailedWork()+s.CountDeadLetters()))
 	})
 	to.counter(metricAttempts, tasks.OK, "ok")
 	to.counter(metricAttempts, tasks.Retried, "retried")
@@ -104,9 +100,6 @@ func (src *Sources) collectApplication(to sink) {
 	to.counter(metricAttempts, count(worker.TaskLost), "lost")
 	to.gauge(metricTasks, float64(tasks.Running))
 	to.gauge(metricTaskQueue, float64(src.Worker.SessionsWithWaitingTasks()))
-	if src.MissingHandlers != nil {
-		to.gauge(metricMissingHandlers, float64(src.MissingHandlers()))
-	}
 	to.counter(metricHookFailures, count(worker.HookFailed))
 	to.counter(metricTimeouts, count(worker.HandlerTimedOut))
 	to.counter(metricStreamsClosed, count(worker.StreamDone), "done")

@@ -96,8 +96,6 @@ type Sources struct {
 	DiskState func() wire.DiskState
 	// HTTP is nil if the node has no web port.
 	HTTP func() httpapi.Stats
-	// MissingHandlers counts the handlers for which work waits. It may be nil.
-	MissingHandlers func() int
 	// Apps is nil if the node has no web port.
 	Apps  func() app.Stats
 	Redis RedisSource // nil if the node has no Redis port

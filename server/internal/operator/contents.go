@@ -46,7 +46,7 @@ func listContents(row *wire.SessionRow, nowUS uint64, nodeName func(id string) s
 			c.Streams = append(c.Streams, streamInfo(a, row.GetCollections()))
 		case id.IsTask():
 			c.Tasks = append(c.Tasks, taskInfo(a, nowUS, nodeName))
-		case a.KeepsFailure() && progress.GetEveryUs() == 0: // it is never due
+		case a.KeepsFailure() && progress.GetEveryUs() == 0: // it is among the failures
 		default:
 			user := ""
 			if caller := a.Caller(); caller.Kind == wire.CallerUser {

@@ -23,15 +23,12 @@ const resolveTime = 25 * time.Second
 
 var outcomeNames = [...]string{
 	backend.AlreadyResolved: admin.OutcomeGone, backend.Applied: admin.OutcomeApplied,
-	backend.PassedToHook: admin.OutcomeHook, backend.Discarded: admin.OutcomeDiscarded,
+	backend.PassedToHook: admin.OutcomeHook, backend.Scheduled: admin.OutcomeScheduled, backend.Discarded: admin.OutcomeDiscarded,
 }
 
 // outcomeName returns the value of admin.FailureOutcome.Outcome for a request that has not failed.
 func outcomeName(f admin.FailureInfo, how backend.Resolution) string {
-	switch isHeld := f.Kind == admin.FailureOfHeldTask; {
-	case isHeld && how == backend.Applied:
-		return admin.OutcomeScheduled
-	case isHeld && how == backend.Discarded:
+	if f.Kind == admin.FailureOfHeldTask && how == backend.Discarded {
 		return admin.OutcomeEnded
 	}
 	return outcomeNames[how]
@@ -41,17 +38,18 @@ func outcomeName(f admin.FailureInfo, how backend.Resolution) string {
 func failureInfo(k worker.Kept, row *wire.SessionRow) admin.FailureInfo {
 	info := admin.FailureInfo{
 		ID: fmt.Sprintf("%016x", k.GetCause()), Kind: admin.FailureOfAlarm, Name: k.Timer.Label(), At: time.UnixMicro(k.GetWallUs()).UTC(),
-		Code: k.GetError().GetCode().Label(), Message: k.GetError().GetMessage(), Later: k.GetLater(),
+		Code: k.GetError().GetCode().Label(), Message: k.GetError().GetMessage(), NeedsRetry: k.AwaitsOperator,
 	}
 	if k.Timer.IsTask() {
 		info.Kind, info.Name, info.Key = admin.FailureOfResult, k.Timer.GetName(), k.Timer.GetKey()
 	} else if k.GetMethod() != "" {
 		info.Kind, info.Name, info.To = admin.FailureOfMessage, k.GetMethod(), k.GetTo()
 		info.From = k.GetFrom()
+	} else if k.Timer.IsRetry() {
+		info.Kind, info.Name, info.Key = admin.FailureOfHook, k.Timer.GetName(), k.Timer.GetKey()
 	}
 	if slices.ContainsFunc(row.GetTimers(), func(t *wire.Timer) bool { return t.IsHeld() && t.GetId().Equal(k.Timer) }) {
 		info.Kind = admin.FailureOfHeldTask
-		info.Later = 0 // it counts the task's tries, only to space them
 	}
 	return info
 }

@@ -40,6 +40,7 @@ var aftermaths = map[string]aftermath{
 	admin.MethodFinalizeUpgrade.Path:   {overBecause: "the level cannot fall again"},
 	admin.MethodDecideTimeJump.Path:    {overBecause: "it decides one jump"},
 	admin.MethodRetryFailures.Path:     {overBecause: "the work runs once more"},
+	admin.MethodResolveDeadLetter.Path: {overBecause: "the message is sent or gone"},
 	admin.MethodDiscardFailures.Path:   {overBecause: "the work is gone"},
 	admin.MethodBeginRestore.Path:      {overBecause: "an unfinished restore expires"},
 	admin.MethodStageRestore.Path:      {overBecause: "an unfinished restore expires"},

@@ -196,6 +196,7 @@ func addCellStatus(sum *admin.Status, st admin.Status) {
 	sum.Sessions.Unreadable += st.Sessions.Unreadable
 	sum.Sessions.Asleep += st.Sessions.Asleep
 	sum.FailedWork += st.FailedWork
+	sum.DeadLetters += st.DeadLetters
 	sum.Keys += st.Keys
 	sum.ShortOfDisk = sum.ShortOfDisk || st.ShortOfDisk
 	sum.RedisBudget.Used += st.RedisBudget.Used

@@ -50,6 +50,8 @@ func (o *Operator) addRoutes() {
 	addSessionRoute(o, admin.MethodReadItems, o.readItems, func(r admin.ItemsRequest) string { return r.ID })
 	addSessionRoute(o, admin.MethodRetryFailures, o.resolveFailures("retry", Failures.RetryFailure), sessionOfFailureRequest)
 	addSessionRoute(o, admin.MethodDiscardFailures, o.resolveFailures("discard", Failures.DiscardFailure), sessionOfFailureRequest)
+	addClusterRoute(o, admin.MethodDeadLetters, whenServing(o, o.listDeadLetters), all.listDeadLetters)
+	addClusterRoute(o, admin.MethodResolveDeadLetter, o.resolveDeadLetter, all.resolveDeadLetter)
 	addRoute(o, admin.MethodOpenSession, whenServing(o, o.openSession))
 	addSessionRoute(o, admin.MethodCallSession, o.callSession, func(r admin.CallRequest) string { return r.ID })
 	addSessionRoute(o, admin.MethodCloseSession, o.closeSession, func(r admin.SessionAct) string { return r.ID })

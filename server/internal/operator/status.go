@@ -37,10 +37,6 @@ type LocalStatus struct {
 	TaskQueue int `json:"task_queue,omitempty"`
 	// QuotaWait describes the latest work that has waited for a quota on the node, within the last minute.
 	QuotaWait string `json:"quota_wait,omitempty"`
-	// MissingHandlers describes the handlers for which work waits, and which no connected app has.
-	MissingHandlers []string `json:"missing_handlers,omitempty"`
-	// MissingInBuild describes the handlers for which work waits, and which the node's own build lacks.
-	MissingInBuild []string `json:"missing_in_build,omitempty"`
 	// AwaitedApps has the prefixes of the sessions that wait for the first app of their type.
 	AwaitedApps []string `json:"awaited_apps,omitempty"`
 	// NewerSessions has examples of the sessions whose state version is above that of all connected apps.
@@ -116,7 +112,7 @@ func (o *Operator) Status(ctx context.Context) admin.Status {
 			Asleep:     counts.Asleep,
 			Unreadable: st.UnreadableSessions(),
 		}
-		out.FailedWork = st.FailedWork()
+		out.FailedWork, out.DeadLetters = st.FailedWork(), st.CountDeadLetters()
 		out.Keys, _ = st.KeyCount()
 		out.TimeJump = timeJumpOf(st)
 		out.ShortOfDisk = st.IsShortOfDisk()
@@ -242,10 +238,6 @@ func addCallFaults(st *admin.Status, reports map[string]nodeReport) {
 			}
 		}
 		r := reports[n.ID]
-		add(admin.FaultNoHandler, r.MissingHandlers,
-			"no connected app has a handler for %s (no_handler): deploy an app that has it, or the work that waits for it fails")
-		add(admin.FaultNoHandler, r.MissingInBuild,
-			"the node's build has no handler for %s (no_handler): deploy a build that has it, or the work that waits for it fails")
 		add(
 			admin.FaultStateTooNew,
 			r.NewerSessions,

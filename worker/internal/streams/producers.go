@@ -1,9 +1,6 @@
 package streams
 
 import (
-	"bytes"
-	"strings"
-
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
@@ -42,13 +39,9 @@ func (t *Table) checkTasks(timers []*wire.Timer) {
 			continue
 		}
 		for _, s := range t.streams {
-			if s.record.GetEnd() == nil && s.isFedBy(task) {
+			if s.record.GetEnd() == nil && task.FeedsStream(s.id) {
 				s.close = end
 			}
 		}
 	}
-}
-
-func (s *stream) isFedBy(task *wire.Timer) bool {
-	return strings.Contains(task.GetId().GetKey(), s.id) || bytes.Contains(task.GetPayload(), []byte(s.id))
 }

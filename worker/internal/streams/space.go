@@ -33,7 +33,7 @@ func (t *Table) NoteTaskRefused(task *wire.Timer, w *wire.Write, refusal *wire.E
 		return false
 	}
 	for _, s := range t.streams {
-		if s.record.GetEnd() == nil && (s.isSentTo(w) || s.isFedBy(task)) {
+		if s.record.GetEnd() == nil && (s.isSentTo(w) || task.FeedsStream(s.id)) {
 			s.noSpace = &wire.StreamEnd{Reason: wire.StreamEnd_REASON_FAILED, Code: refusal.Code, Message: refusal.Message}
 			s.close = s.noSpace
 			hasFailed = true

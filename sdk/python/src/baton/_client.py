@@ -11,8 +11,9 @@ from typing import Any, Concatenate, Generic, Literal, ParamSpec, Self, TypeVar,
 
 import httpx
 
-from ._access import NOT_GIVEN, Access, Credentials, TokenAccess, UserAccess
-from ._cluster import Cluster, Operation, Outcome
+from ._access import NOT_GIVEN, Credentials, TokenAccess, UserAccess
+from ._attempts import run, run_async
+from ._cluster import Cluster, Operation
 from ._connections import AsyncConnections, Connections
 from ._errors import BatonError, error_from_response
 from ._operations import Created, ListedSession, OpenedBy, Revoked, SessionOperations, create, list_page, revoke
@@ -75,7 +76,7 @@ class _BackEnd(_ClientBase[C]):
         timeout: the seconds that a request may take with all its retries, at most 300. Each method
             has an argument that overrides it.
         attempt_timeout: the seconds without a response after which a request is retried at the next
-            node. Each such retry waits four times as long. Set it above the time of your slowest handler.
+            node. Each such retry waits four times as long. A slow handler is not cancelled by that.
         verify: the TLS settings, as in httpx.
         """
         if not (nodes := os.environ.get("BATON_NODES") if nodes is None else nodes):
@@ -110,54 +111,18 @@ class _SessionBase(_Handle[C]):
             yield PushReader(cluster, self._operations.path, after, self._operations.headers, started)
 
 
-def _run(connections: Connections, access: Access, operation: Operation[T]) -> T:
-    try:
-        delay, request = next(operation)
-        while True:
-            if delay:
-                time.sleep(delay)
-            try:
-                access.authorize(request)
-                with connections.borrow() as http:
-                    outcome: Outcome = http.send(request)
-            except (BatonError, httpx.RequestError) as error:
-                outcome = error
-            delay, request = operation.send(outcome)
-    except StopIteration as done:
-        result: T = done.value
-        return result
-
-
-async def _run_async(connections: AsyncConnections, access: Access, operation: Operation[T]) -> T:
-    try:
-        delay, request = next(operation)
-        while True:
-            if delay:
-                await asyncio.sleep(delay)
-            try:
-                await access.authorize_async(request)
-                async with connections.borrow() as http:
-                    outcome: Outcome = await http.send(request)
-            except (BatonError, httpx.RequestError) as error:
-                outcome = error
-            delay, request = operation.send(outcome)
-    except StopIteration as done:
-        result: T = done.value
-        return result
-
-
 def _blocking(
     begin: Callable[Concatenate[SessionOperations, P], Operation[T]],
 ) -> Callable[Concatenate[_Handle[Connections], P], T]:
     """Turns a method of SessionOperations into a method of a blocking handle."""
 
     @functools.wraps(begin)
-    def run(session: _Handle[Connections], /, *args: P.args, **kwargs: P.kwargs) -> T:
+    def method(session: _Handle[Connections], /, *args: P.args, **kwargs: P.kwargs) -> T:
         cluster = session._operations.cluster
         cluster.starts.wait(session.id, cluster.time_limit(cast(float | None, kwargs.get("timeout"))))
-        return _run(session._connections, cluster.access, begin(session._operations, *args, **kwargs))
+        return run(session._connections, cluster.access, begin(session._operations, *args, **kwargs))
 
-    return run
+    return method
 
 
 def _awaitable(
@@ -169,7 +134,7 @@ def _awaitable(
     async def run(session: _Handle[AsyncConnections], /, *args: P.args, **kwargs: P.kwargs) -> T:
         cluster = session._operations.cluster
         await cluster.starts.wait_async(session.id, cluster.time_limit(cast(float | None, kwargs.get("timeout"))))
-        return await _run_async(session._connections, cluster.access, begin(session._operations, *args, **kwargs))
+        return await run_async(session._connections, cluster.access, begin(session._operations, *args, **kwargs))
 
     return run
 
@@ -326,7 +291,7 @@ class _Blocking(_ClientBase[Connections], Generic[S]):
         same secret, and otherwise raises SessionExistsError.
         """
         operation = create(self._cluster, type, id, ttl, shared, identity, secret, timeout)
-        created = _run(self._connections, self._cluster.access, operation)
+        created = run(self._connections, self._cluster.access, operation)
         return self.session(created.id)._adopt(created)
 
     @overload
@@ -362,7 +327,7 @@ class _Blocking(_ClientBase[Connections], Generic[S]):
         """
         while True:
             request = list_page(self._cluster, type, identity, tag, opened_by, after or "", timeout)
-            sessions, after = _run(self._connections, self._cluster.access, request)
+            sessions, after = run(self._connections, self._cluster.access, request)
             yield from sessions
             if not after:
                 return
@@ -399,7 +364,7 @@ class _Async(_ClientBase[AsyncConnections], Generic[A]):
     ) -> A:
         """Is Client.create for asyncio."""
         operation = create(self._cluster, type, id, ttl, shared, identity, secret, timeout)
-        created = await _run_async(self._connections, self._cluster.access, operation)
+        created = await run_async(self._connections, self._cluster.access, operation)
         return self.session(created.id)._adopt(created)
 
     @overload
@@ -429,7 +394,7 @@ class _Async(_ClientBase[AsyncConnections], Generic[A]):
         """Is Client.list for `async for`."""
         while True:
             request = list_page(self._cluster, type, identity, tag, opened_by, after or "", timeout)
-            sessions, after = await _run_async(self._connections, self._cluster.access, request)
+            sessions, after = await run_async(self._connections, self._cluster.access, request)
             for session in sessions:
                 yield session
             if not after:
@@ -472,7 +437,7 @@ class BackEnd(_BackEnd[Connections], _Blocking[BackEndSession]):
         The revocation is kept for `duration` seconds, which should be at least the life of your credentials. By default
         an operator must lift it. The API token needs the permission `close`, and must have no prefix.
         """
-        return _run(self._connections, self._cluster.access, revoke(self._cluster, "/v1", identity, duration, timeout))
+        return run(self._connections, self._cluster.access, revoke(self._cluster, "/v1", identity, duration, timeout))
 
 
 class AsyncBackEnd(_BackEnd[AsyncConnections], _Async[AsyncBackEndSession]):
@@ -482,6 +447,6 @@ class AsyncBackEnd(_BackEnd[AsyncConnections], _Async[AsyncBackEndSession]):
 
     async def revoke(self, identity: str, *, duration: int | None = None, timeout: float | None = None) -> Revoked:
         """Is BackEnd.revoke for asyncio."""
-        return await _run_async(
+        return await run_async(
             self._connections, self._cluster.access, revoke(self._cluster, "/v1", identity, duration, timeout)
         )

@@ -6,6 +6,7 @@ outcome, so the blocking client and the asyncio client share all logic.
 
 import logging
 import random
+import re
 import ssl
 import time
 from collections.abc import Generator, Sequence
@@ -24,6 +25,7 @@ log = logging.getLogger("baton")
 _TIMEOUT_MAX = 300.0
 # The longest deadline that a node accepts, in seconds.
 _ATTEMPT_TIMEOUT_MAX = 60.0
+_HANDLER_PATH = re.compile(r"/v1/sessions/[^/]+/(calls|queries)/")
 
 
 class Attempt(NamedTuple):
@@ -31,6 +33,8 @@ class Attempt(NamedTuple):
 
     delay: float
     request: httpx.Request
+    #: If set, the attempt counts as timed out after so many seconds, but stays open, and may still be answered.
+    patience: float | None
 
 
 T = TypeVar("T")
@@ -95,22 +99,28 @@ class Cluster:
         deadline = time.monotonic() + self.time_limit(timeout)
         attempt_timeout, delay, failures = self.attempt_timeout, 0.0, 0
         was_renewed = False
+        runs_handler = _HANDLER_PATH.match(path)  # to close such a request would cancel a handler that is merely slow
+        nodes: dict[httpx.Request, str] = {}
         owner = self._owners.choose(path)
         reported: BatonError = RetryableError("deadline_exceeded", "the deadline has passed")
         while (remaining := deadline - time.monotonic() - delay) > 0:
             node = owner if owner and not failures else self.node
-            limit = min(attempt_timeout, remaining, _ATTEMPT_TIMEOUT_MAX)
+            limit = min(remaining if runs_handler else attempt_timeout, remaining, _ATTEMPT_TIMEOUT_MAX)
             # The node's deadline is a little earlier, so that its reason, such as no_app, arrives in time.
             node_limit_ms = max(int(1000 * (limit - min(limit / 10, 0.25))), 1)
             request = self.build_request(
                 method, node + path, {**headers, "Baton-Timeout-Ms": str(node_limit_ms)}, body, limit
             )
+            nodes[request] = node
 
             try:
-                outcome = yield Attempt(delay, request)
+                outcome = yield Attempt(delay, request, min(attempt_timeout, limit) if runs_handler else None)
             except GeneratorExit:  # the caller has given up, perhaps because the node is unreachable
                 self._owners.forget(node)
                 raise
+            if isinstance(outcome, httpx.Response):  # it may be that of an earlier attempt
+                request = outcome.request
+                node = nodes[request]
             if isinstance(outcome, httpx.Response) and outcome.is_success:
                 self.access.note_admission(outcome)
                 self._owners.learn(path, node, outcome)

@@ -10,7 +10,7 @@ import contextlib
 import functools
 import json
 from collections.abc import Callable, Iterator, Mapping
-from typing import Any, Generic, TypeVar
+from typing import Any, Generic, NamedTuple, TypeVar
 
 from pydantic import PydanticUndefinedAnnotation, PydanticUserError, TypeAdapter, ValidationError
 
@@ -26,6 +26,7 @@ from ._parts import (
     is_model,
     is_record,
     placed_parts,
+    unset_defaults,
     unset_nones,
     unwrap,
 )
@@ -40,6 +41,14 @@ _VARIES = (
     "the default differs each time, so two runs would see two values:"
     " use a fixed default such as None, and assign the value in a call"
 )
+
+
+class _Form(NamedTuple):
+    """One way to write an input."""
+
+    #: Returns the fields of a model that are left out.
+    omit: Callable[[Any], set[str]]
+    sorts: bool
 
 
 class Codec(Generic[T]):
@@ -198,9 +207,13 @@ class Codec(Generic[T]):
             return self._to_json(value, value)
         if not reveals:
             self._check_schema(InvalidValueError, is_stored=True)
-        with contextlib.suppress(Exception):  # a serializer and a validator may need the members of a set in one order
-            return self._encode_input(value, subject, reveals, _sort_members)
-        return self._encode_input(value, subject, reveals, lambda members: None)
+        # A serializer and a validator may need the members of a set in one order, and a union may need the defaults.
+        omissions = [unset_defaults, unset_nones] if self.subject == "input" else [unset_nones]
+        *preferred, last = [_Form(omit, sorts) for omit in omissions for sorts in (True, False)]
+        for form in preferred:
+            with contextlib.suppress(Exception):
+                return self._encode_input(value, subject, reveals, form)
+        return self._encode_input(value, subject, reveals, last)
 
     def encode_reply(self, value: Any) -> bytes:
         """Encodes a value for a caller: with its computed fields, and without its secrets and its excluded fields."""
@@ -233,10 +246,10 @@ class Codec(Generic[T]):
                 raise InvalidValueError(f"{self.subject}: {MISTYPED}") from None
         return value, plain
 
-    def _encode_input(self, value: T, subject: str | None, reveals: bool, sort: Callable[[list[Any]], None]) -> bytes:
+    def _encode_input(self, value: T, subject: str | None, reveals: bool, form: _Form) -> bytes:
         plain = self.dump(value, reveals=reveals)
         if self._annotation is not Any:  # which takes neither models nor sets
-            _normalize(self.schema, value, plain, sort)
+            _normalize(self.schema, value, plain, form)
         text = self._to_json(value, plain)
         back = self.load(text, InvalidValueError)
         if type(value) is dict and is_record(back):  # it is the JSON of the record, as a caller would send it
@@ -305,19 +318,19 @@ def _reveal(schema: Schema, value: Any, plain: Any, bytes_mode: str) -> Any:
     return plain
 
 
-def _normalize(schema: Schema, value: Any, plain: Any, sort: Callable[[list[Any]], None]) -> None:
-    """Sorts the sets in the dump of an input, and removes each unset None, so that a patch overwrites nothing."""
+def _normalize(schema: Schema, value: Any, plain: Any, form: _Form) -> None:
+    """Sorts the sets in the dump of an input, and removes unset fields, so that a patch overwrites nothing."""
     value = unwrap(value)
     for place, part in placed_parts(schema, value, plain).items():
         if type(part) not in SCALARS:
-            _normalize(schema, part, plain[place], sort)
-    if type(plain) is list and type(value) in SETS:  # a subclass may have an order of its own
-        sort(plain)
+            _normalize(schema, part, plain[place], form)
+    if form.sorts and type(plain) is list and type(value) in SETS:  # a subclass may have an order of its own
+        _sort_members(plain)
     elif type(plain) is dict and is_model(value):
         fields = schema.fields(type(value))
-        for name in unset_nones(value) & fields.keys():
-            if plain.get(fields[name].key, 0) is None:
-                del plain[fields[name].key]
+        for name in form.omit(value) & fields.keys():
+            if vars(value)[name] is not None or plain.get(fields[name].key, 0) is None:
+                plain.pop(fields[name].key, None)
 
 
 def _sort_members(members: list[Any]) -> None:

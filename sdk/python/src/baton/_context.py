@@ -558,20 +558,20 @@ class Task(Reader, Generic[S]):
         return self._exchange.expect_await("call()", lambda: self._call(call, input))
 
     @overload
-    def step(self, name: str, run: Callable[[Step], Awaitable[R]]) -> Async[R]: ...
+    def step(self, name: str, run: Callable[[Step], Awaitable[R]], *, attempts: int | None = None) -> Async[R]: ...
     @overload
-    def step(self, name: str, run: Callable[[Step], Awaitable[R] | R]) -> Async[R]: ...
-    def step(self, name: str, run: Callable[[Step], Any]) -> Async[Any]:
+    def step(self, name: str, run: Callable[[Step], Awaitable[R] | R], *, attempts: int | None = None) -> Async[R]: ...
+    def step(self, name: str, run: Callable[[Step], Any], *, attempts: int | None = None) -> Async[Any]:
         """Calls a function at least once, and returns its result when that is committed. Later runs get the same result.
 
         The result has up to 1008 KiB, and is stored by the function's return annotation. Without one, as for a lambda,
         it must be dicts, lists and scalars. A result that would not come back the same holds the task.
 
         The step is retried until it succeeds, raises a PermanentError or an AppError, or has used the `attempts` that you
-        have set. It then raises an AppError with the code and the text of that exception. That error
+        give it. It then raises an AppError with the code and the text of that exception. That error
         is recorded too, and ends the task unless the task catches it.
         """
-        return self._exchange.expect_await("step()", lambda: self._step(name, run))
+        return self._exchange.expect_await("step()", lambda: self._step(name, run, attempts))
 
     def all(self, steps: Mapping[str, Callable[[Step], object]]) -> Async[list[Any]]:
         """Runs up to 1,000 steps together, given by name, and returns their results in that order when all have ended.
@@ -616,8 +616,8 @@ class Task(Reader, Generic[S]):
         """
         return name in self._workflow.reached
 
-    async def _step(self, name: str, run: Callable[[Step], Any]) -> Any:
-        return (await self._workflow.run_steps({name: run}))[0]
+    async def _step(self, name: str, run: Callable[[Step], Any], attempts: int | None) -> Any:
+        return (await self._workflow.run_steps({name: run}, attempts))[0]
 
     async def _commit(self, name: str, call: Function | str, input: object) -> Any:
         return await self._workflow.commit(

@@ -194,6 +194,9 @@ class Definition:
             for handler in self.handlers[kind].values():
                 handler.check_types(kind)
             entry[plural] = {name: handler.options for name, handler in self.handlers[kind].items()}
+        for name, task in self.handlers["task"].items():
+            if not task.done:
+                entry["tasks"][name] = {**task.options, "no_done": True}
         for name, stream in self.streams.items():
             for kind in stream.hooks.keys() & {"stream_open", "stream_message"}:
                 stream.hooks[kind].check_types(kind)

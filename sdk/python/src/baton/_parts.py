@@ -7,9 +7,10 @@ import dataclasses
 import functools
 from collections import deque
 from collections.abc import Iterator, Mapping
-from typing import Any
+from typing import Any, Literal, get_args, get_origin
 
 from pydantic import BaseModel, RootModel, Secret, SecretBytes, SecretStr
+from pydantic.fields import FieldInfo
 
 from ._json import SCALARS
 from ._schema import Schema
@@ -99,3 +100,32 @@ def unset_nones(model: BaseModel) -> set[str]:
     """Returns the names of the fields that are None, and were never set. A patch leaves such fields alone."""
     fields = vars(model)
     return {name for name in type(model).model_fields.keys() - model.model_fields_set if fields.get(name, 0) is None}
+
+
+def unset_defaults(model: BaseModel) -> set[str]:
+    """Returns the names of the fields that were never set, and that get the same value again if the JSON lacks them.
+
+    That leaves out a Literal of one value, because it may be the tag of a union.
+    """
+    fields, values = type(model).model_fields, vars(model)
+    unset = (fields.keys() & values.keys()) - model.model_fields_set
+    return unset_nones(model) | {
+        name for name in unset if not _is_tag(fields[name]) and _is_default(fields[name], values[name])
+    }
+
+
+def _is_tag(field: FieldInfo) -> bool:
+    return get_origin(field.annotation) is Literal and len(get_args(field.annotation)) == 1
+
+
+def _is_default(field: FieldInfo, value: Any) -> bool:
+    factory: Any = field.default_factory
+    if factory is None:
+        return (value == field.default) is True
+    if is_model(value):
+        return factory is type(value) and unset_defaults(value) == type(value).model_fields.keys()
+    code = getattr(factory, "__code__", None)
+    is_constant = code is not None and not (
+        code.co_names or code.co_freevars or code.co_argcount
+    )  # so it reads no clock
+    return (is_constant or factory in (*SEQUENCES, *SETS, dict, str)) and bool(value == factory())

@@ -184,9 +184,9 @@ class SessionType(Generic[S]):
     ) -> Any:
         """Declares slow work for `tx.start_task`. It runs at least once.
 
-        By default it has 5 `attempts`, each with a `timeout` of 600 seconds, and a `backoff` that grows from 1 second.
-        The steps of a workflow are retried without end, unless you set `attempts`, which also limits a compensation.
-        Even with one attempt, the task runs again if its app is lost. In a task with steps, all three apply to each step.
+        Each attempt of the task or of a step has a `timeout` of 600 seconds by default, and a `backoff` that grows from 1 second.
+        `attempts` limits a task without steps. By default there is no limit, except 5 for a task that feeds a stream.
+        Even with one attempt, the task runs again if its app is lost.
         """
         return self._declare(
             "task",
@@ -252,7 +252,7 @@ class SessionType(Generic[S]):
         return self._hook("join", hook)
 
     def on_leave(self, hook: Callable[[Tx[S], Member], Async[None]]) -> Callable[[Tx[S], Member], Async[None]]:
-        """Runs when a member's last tab has left, or has been without a connection for three seconds, and its streams have closed."""
+        """Runs when a member's last tab has left, or has been without a connection for 15 seconds, and its streams have closed."""
         return self._hook("leave", hook)
 
     def on_expiry(self, hook: Callable[[Tx[S]], Async[None]]) -> Callable[[Tx[S]], Async[None]]:
@@ -260,11 +260,10 @@ class SessionType(Generic[S]):
         return self._hook("expiry", hook)
 
     def on_failure(self, hook: Callable[[Tx[S], Failure], Async[None]]) -> Callable[[Tx[S], Failure], Async[None]]:
-        """Runs for an alarm, a `done` handler or a stream's close hook that has failed six times, or permanently.
+        """Runs for an alarm, a `done` handler or a stream's close hook that has raised an AppError or a PermanentError.
 
-        It also runs for a message that has had no effect.
-
-        Without this hook, or if it raises, the session keeps the failure until an operator retries or discards it.
+        It also runs for a message that has had no effect, and for a task without `done` that has used up its `attempts`.
+        Without this hook, those two are listed as failed work.
         """
         return self._hook("failure", hook)
 

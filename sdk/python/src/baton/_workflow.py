@@ -107,16 +107,19 @@ class Workflow:
         except Exception as error:
             self._fail(RefusedError("step_misuse", f"a step has an invalid argument: {error_of(error)['message']}"))
 
-    async def run_steps(self, steps: Mapping[str, StepFunction]) -> list[Any]:
+    async def run_steps(self, steps: Mapping[str, StepFunction], attempts: int | None = None) -> list[Any]:
         """Returns the results of one step or of a group, in order."""
         with self.checking_arguments():
+            if attempts is not None and attempts not in range(1, 1001):
+                raise ValueError(f"attempts must be 1 to 1000, not {attempts}")
             functions = {_key_of("step", name): function for name, function in steps.items()}
             codecs = {key: _codec_of(_return_type(function)) for key, function in functions.items()}
         if not functions:
             return []
         keys = list(functions)
         if await self._begin(keys):
-            reply = await self._ask(b"steps", b'"steps":' + encode_plain(keys))
+            limit = b',"attempts":%d' % attempts if attempts else b""
+            reply = await self._ask(b"steps", b'"steps":' + encode_plain(keys) + limit)
             if to_run := reply.get("run"):
                 await self._run(to_run, functions, codecs)
                 self._reset_progress()

@@ -160,6 +160,8 @@ export class Connection {
         `cannot reach ${urls[0]}: is it down, is its certificate wrong, or is this page missing in web-origins?`,
         { retryable: true },
       )
+      if (round === 0 && !this.#socket && 'document' in globalThis)
+        console.warn(`baton: ${error.message} If that is no node, pass the URL of one: connect({ nodes })`)
       if (!this.#socket) for (const user of [...this.#users]) user.unreachable(error)
       await this.#pause.wait(roundDelayMs(round))
     }

@@ -39,8 +39,7 @@ export interface StreamHooks<Context, Options = {}, Name extends string = string
    */
   end?: (tx: Context, s: StreamOf<Options, Name>) => unknown
   /**
-   * Runs after the stream has closed, for whatever reason. If it throws, it is retried. If it keeps failing, the
-   * session type's `onFailure` hook is called.
+   * Runs after the stream has closed, for whatever reason. If it throws, it is retried like an alarm.
    */
   close?: (tx: Context, s: StreamInfo<ValueOf<Options, 'data'>, Name>, end: StreamEnd) => unknown
 }

@@ -149,7 +149,7 @@ class Agent:
         retry_on: tuple[type[Exception], ...] = (),
         serde: SerializerProtocol | None = None,
         max_bytes: int | None = STATE_BYTES_MAX,
-        attempts: int | None = None,
+        attempts: int = 5,
         timeout: float | None = None,
     ) -> None:
         if not isinstance(graph, Pregel) or graph.checkpointer:

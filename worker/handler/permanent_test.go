@@ -1,4 +1,4 @@
-package task
+package handler
 
 import (
 	"os"
@@ -38,10 +38,10 @@ func TestPermanentRefusalsAreDocumented(t *testing.T) {
 func TestOwnCodeMayEqualLabel(t *testing.T) {
 	for _, code := range []string{"cancelled", "permission_denied", "quota_exceeded", "bad_request", "unknown_method"} {
 		err := wire.AppError(code, "")
-		if !isDecision(err) {
+		if !IsDecision(err) {
 			t.Errorf("the application's own %s does not end a step", code)
 		}
-		if isDecision(err.WithCause(ErrRefusal)) {
+		if IsDecision(err.WithCause(ErrRefusal)) {
 			t.Errorf("a refusal with %s ends a step", code)
 		}
 	}
