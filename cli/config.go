@@ -31,7 +31,8 @@ var commandLineOnly = map[string]bool{
 	"baton leave dead":          true,
 	"baton clients connections": true, "baton clients node": true,
 	"baton clients disconnect all": true, "baton clients disconnect client": true,
-	"baton snapshot verify restore": true,
+	"baton snapshot verify restore":    true,
+	"baton session dead-letters retry": true, "baton session dead-letters discard": true, "baton session dead-letters prefix": true,
 }
 
 // fillFlags fills each flag that the command line did not set from BATON_<FLAG>, or else from

@@ -51,11 +51,15 @@ func run(t *testing.T, dir string, args ...string) {
 
 // buildProgram builds the program of a source tree, and returns its path.
 func buildProgram(t *testing.T, tree string, flags ...string) string {
+	return buildPackage(t, tree, "cmd/baton", flags...)
+}
+
+func buildPackage(t *testing.T, tree, dir string, flags ...string) string {
 	if os.Getenv("BATON_UPGRADE") == "" {
 		t.Skip("builds several programs: make test-upgrade")
 	}
 	program := filepath.Join(t.TempDir(), "baton")
-	run(t, tree, slices.Concat([]string{"go", "build", "-trimpath", "-o", program}, flags, []string{"./cmd/baton"})...)
+	run(t, tree, slices.Concat([]string{"go", "build", "-trimpath", "-o", program}, flags, []string{"./" + dir})...)
 	return program
 }
 
@@ -80,8 +84,8 @@ func buildNextLevel(t *testing.T) string {
 	return buildProgram(t, root, "-overlay", overlay)
 }
 
-// buildRelease builds the commit that the file RELEASE lists for a version.
-func buildRelease(t *testing.T, version string) string {
+// checkOutRelease returns a source tree of the commit that the file RELEASE lists for a version.
+func checkOutRelease(t *testing.T, version string) string {
 	text, err := os.ReadFile(filepath.Join(root, "RELEASE"))
 	rig.Must(t, err)
 	_, rest, found := strings.Cut(string(text), "\n"+version+" ")
@@ -92,7 +96,7 @@ func buildRelease(t *testing.T, version string) string {
 	tree := t.TempDir()
 	run(t, root, "git", "archive", "-o", filepath.Join(tree, "source.tar"), commit)
 	run(t, tree, "tar", "xf", "source.tar")
-	return buildProgram(t, tree)
+	return tree
 }
 
 // cluster is nodes whose program is a link, so that each start can use another build.
@@ -331,7 +335,7 @@ func TestUpgrade(t *testing.T) {
 }
 
 func TestOldReleaseIsRefused(t *testing.T) {
-	current, old := buildProgram(t, root), buildRelease(t, refusedRelease)
+	current, old := buildProgram(t, root), buildProgram(t, checkOutRelease(t, refusedRelease))
 	ctx, cancel := context.WithTimeout(t.Context(), hangLimit)
 	defer cancel()
 	t.Run("its node", func(t *testing.T) {
