@@ -101,7 +101,7 @@ func (s *session) findDueTimer() (due *wire.Timer, next time.Duration) {
 		case !hasHandler(t), s.act.closing && !t.GetId().IsStream():
 		case in > 0 && !s.w.hasLostRunner(t):
 			next = min(in, cmp.Or(next, in))
-		case t.GetState().GetFailures() > 0 && !s.isReady(failedWorkLane{}):
+		case t.GetState().GetFailures() > 0 && !s.isReady(failedWorkLane{}), !s.isReady(newWorkLane{}):
 		case len(s.retries) > 0 && !t.GetId().IsTask() && !t.GetId().IsStream() && !s.isReady(userAlarmsLane(t.Caller())):
 		case (due == nil || t.GetDueUs() < due.GetDueUs()) && s.isReady(laneOfTimer(t)):
 			due = t

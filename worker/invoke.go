@@ -128,7 +128,7 @@ func (run *handlerRun) runHandler() (*wire.Write, error) {
 		if _, notRun := err.(handler.NotRunError); notRun || err == errNotServed {
 			return nil, err
 		}
-		r.isDecided = handler.IsDecision(err) || wire.CodeOf(err) == wire.Code_WAIT_ENDED
+		r.isDecided = handler.IsDecision(err) || r.origin == handler.FromMessage && handler.IsUntimelyAnswer(err)
 		r.crashes = wire.CodeOf(err) == wire.Code_APP_CRASHED
 		return r.failWith(err), nil
 	}

@@ -170,14 +170,20 @@ func (src presenceSource) offer(b *batch) {
 // offerPendingHook offers the first join or leave hook that can run, leaves first. It reports whether any hook is pending that
 // has no retry timer. s.mu is held.
 func (b *batch) offerPendingHook(apps handler.AppHooks) (isPending bool) {
+	leaveAwaitsApp := false // it may free the seat that a join needs
 	for _, joining := range [...]bool{false, true} {
 		for _, m := range b.act.members {
-			if m.Cause == 0 || m.Joining != joining || b.act.Timer(wire.RetryTimer(wire.RetryOfLeave, m.Id)) != nil {
+			if m.Cause == 0 || m.Joining != joining {
 				continue
 			}
+			if retry := b.act.Timer(wire.RetryTimer(wire.RetryOfLeave, m.Id)); retry != nil {
+				leaveAwaitsApp = leaveAwaitsApp || b.s.awaitsApp(laneOfTimer(retry))
+				continue
+			}
+			leaveAwaitsApp = leaveAwaitsApp || b.s.awaitsApp(presenceLane{m.Id})
 			isPending = true
 			switch {
-			case joining && apps.Away:
+			case joining && (apps.Away || leaveAwaitsApp):
 			case !joining && b.s.isSavingMemory():
 				b.s.wakeAfter(savePoll)
 			case b.add(b.s.newHookRequest(m, apps)):

@@ -30,7 +30,7 @@ func (messageSource) hasWork(s *session) bool { return s.inbox.pending }
 
 func (src messageSource) offer(b *batch) {
 	s := b.s
-	if !s.inbox.pending || !s.isReady(src) {
+	if !s.inbox.pending || !s.isReady(src) || !s.isReady(newWorkLane{}) {
 		return
 	}
 	isFailing := map[senderLane]bool{}

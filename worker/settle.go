@@ -40,6 +40,7 @@ func (b *batch) settle(res []*wire.Result, err error) (allTookEffect bool) {
 			delete(s.retries, r.lane)
 			if r.wasted > 0 {
 				s.pauseFor(failedWorkLane{}, restFactor*r.wasted)
+				s.pauseFor(newWorkLane{}, workRetry)
 			}
 			s.tellStreamsOfCommit(b.cmds[i].GetWrite(), result)
 			r.work.finish(b, r, result, nil)

@@ -109,7 +109,8 @@ func (run *alarmRun) advanceTask(b *batch, r *request) (*wire.Write, error) {
 	if err != nil {
 		return run.awaitHandler(b.s, r, err)
 	}
-	if limits.Attempts == 0 && b.state.feedsStream(run.alarm) {
+	state.HasFedStream = state.GetHasFedStream() || b.state.feedsStream(run.alarm) // the limit outlasts the stream
+	if limits.Attempts == 0 && state.HasFedStream {
 		limits.Attempts = streamTaskAttempts
 	}
 	lost := run.alarm.GetAttempt() != nil
@@ -193,6 +194,7 @@ func (run *alarmRun) advanceTask(b *batch, r *request) (*wire.Write, error) {
 			Checkpoint:  state.GetCheckpoint(),
 			Outputs:     state.GetCheckpointOutputs(),
 			HasJournal:  hasJournal,
+			HasSteps:    !isPlain,
 			Hold:        state.GetKept(),
 			NotePayload: b.attempt.notePayload,
 		}, b.attempt.release)

@@ -32,8 +32,12 @@ const (
 	failureBytesMax = 256
 )
 
-// failedWorkLane is the key under which failed work rests.
-type failedWorkLane struct{}
+// After a slowFailure, failed work rests under failedWorkLane. Other timers and messages pause for workRetry under newWorkLane,
+// so that a call waits for at most one such run.
+type (
+	failedWorkLane struct{}
+	newWorkLane    struct{}
+)
 
 // errTooManyRetries means that a failure cannot be recorded yet. The work's source must pause the work by itself.
 var errTooManyRetries error = handler.NotRunError{Err: wire.Errorf(wire.Code_TOO_MANY, "too much work of the session is failing")}

@@ -107,6 +107,9 @@ func (s *session) awaitApp(r *request, why error) {
 	s.backOff(r, workRetry)
 }
 
+// awaitsApp reports whether the last run of a lane's work has ended in awaitApp. s.mu is held.
+func (s *session) awaitsApp(l lane) bool { return s.retries[l] != nil && s.retries[l].waits }
+
 // wakeup is the timer that starts a session's actor for its next alarm or retry. A session has only one, which is set
 // for the earliest of those times.
 type wakeup struct {

@@ -90,7 +90,7 @@ func (a application) Invoke(tx *handler.Tx, call handler.Call) ([]byte, error) {
 	case call.Origin == handler.FromJoin && wire.CodeOf(err) == wire.Code_APPLICATION_ERROR: // the refused tab gets it
 	case hook != "":
 		a.recorder.recordFailure(fmt.Sprintf("the %s hook of %s has failed", hook, tx.Session()), err)
-	case call.Origin == handler.FromMessage && !handler.IsDecision(err) && wire.CodeOf(err) != wire.Code_WAIT_ENDED:
+	case call.Origin == handler.FromMessage && !handler.IsDecision(err) && !handler.IsUntimelyAnswer(err):
 		a.recorder.recordFailure(fmt.Sprintf("the message %q to %s has failed, and is retried", call.Method, tx.Session()), err)
 	case call.Origin == handler.FromNode && call.Method == wire.RoomCallMethod:
 		a.recorder.recordFailure(fmt.Sprintf("a call by the room of %s has failed", tx.Session()), err)

@@ -45,18 +45,19 @@ func CheckOldestLevel(subject string, level uint32) error {
 // to propose a command that has a field above the cluster's level. A new command declares its level in package store
 // instead. A key looks like "baton.wire.v1.Write.listing".
 var fieldLevels = map[protoreflect.FullName]uint32{
-	"baton.wire.v1.OpenSession.keys":         5,
-	"baton.wire.v1.CloseSession.key":         5,
-	"baton.wire.v1.CloseUnowned.key":         5,
-	"baton.wire.v1.Write.unowned":            5,
-	"baton.wire.v1.Write.attributes":         5,
-	"baton.wire.v1.BeginRestore.user":        5,
-	"baton.wire.v1.BeginRestore.deadline_us": 5,
-	"baton.wire.v1.Member.was_expelled":      5,
-	"baton.wire.v1.Member.needs_hook":        5,
-	"baton.wire.v1.TimerState.has_given_up":  5,
-	"baton.wire.v1.NodeOrigin.upkeep":        5,
-	"baton.wire.v1.Delivery.stays":           5,
+	"baton.wire.v1.OpenSession.keys":          5,
+	"baton.wire.v1.CloseSession.key":          5,
+	"baton.wire.v1.CloseUnowned.key":          5,
+	"baton.wire.v1.Write.unowned":             5,
+	"baton.wire.v1.Write.attributes":          5,
+	"baton.wire.v1.BeginRestore.user":         5,
+	"baton.wire.v1.BeginRestore.deadline_us":  5,
+	"baton.wire.v1.Member.was_expelled":       5,
+	"baton.wire.v1.Member.needs_hook":         5,
+	"baton.wire.v1.TimerState.has_given_up":   5,
+	"baton.wire.v1.TimerState.has_fed_stream": 5,
+	"baton.wire.v1.NodeOrigin.upkeep":         5,
+	"baton.wire.v1.Delivery.stays":            5,
 }
 
 // CheckLevel returns UPGRADE_NOT_FINAL if a command has a field that a cluster of the given level must

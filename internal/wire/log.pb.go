@@ -5942,9 +5942,11 @@ type TimerState struct {
 	Waiting           string      `protobuf:"bytes,17,opt,name=waiting,proto3" json:"waiting,omitempty"` // the key in the journal of the wait that times out when the timer is due
 	// Set if the task was in its wait when the cluster was restored. The first jump of log time after the restore is still
 	// to be added to the wait's deadline.
-	SpansRestore  bool `protobuf:"varint,18,opt,name=spans_restore,json=spansRestore,proto3" json:"spans_restore,omitempty"`
-	HasGivenUp    bool `protobuf:"varint,19,opt,name=has_given_up,json=hasGivenUp,proto3" json:"has_given_up,omitempty"`        // the result is the error of the last attempt that the application allows
-	MayHaveSteps  bool `protobuf:"varint,200,opt,name=may_have_steps,json=mayHaveSteps,proto3" json:"may_have_steps,omitempty"` // only in rows of release 0.5
+	SpansRestore bool `protobuf:"varint,18,opt,name=spans_restore,json=spansRestore,proto3" json:"spans_restore,omitempty"`
+	HasGivenUp   bool `protobuf:"varint,19,opt,name=has_given_up,json=hasGivenUp,proto3" json:"has_given_up,omitempty"`       // the result is the error of the last attempt that the application allows
+	HasFedStream bool `protobuf:"varint,20,opt,name=has_fed_stream,json=hasFedStream,proto3" json:"has_fed_stream,omitempty"` // an attempt has begun while a stream waited for the task
+	// Set if a task with a limit of attempts has begun a step. The journal does not show that if the attempt is lost in its first step.
+	MayHaveSteps  bool `protobuf:"varint,200,opt,name=may_have_steps,json=mayHaveSteps,proto3" json:"may_have_steps,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6082,6 +6084,13 @@ func (x *TimerState) GetSpansRestore() bool {
 func (x *TimerState) GetHasGivenUp() bool {
 	if x != nil {
 		return x.HasGivenUp
+	}
+	return false
+}
+
+func (x *TimerState) GetHasFedStream() bool {
+	if x != nil {
+		return x.HasFedStream
 	}
 	return false
 }
@@ -6595,7 +6604,7 @@ type StepReport struct {
 	LimitUs       uint64                 `protobuf:"varint,3,opt,name=limit_us,json=limitUs,proto3" json:"limit_us,omitempty"` // with advances or a new checkpoint, if the attempt goes on: when it now times out
 	Wait          string                 `protobuf:"bytes,4,opt,name=wait,proto3" json:"wait,omitempty"`                       // the key of a wait that begins; retry_us is its timeout
 	Hold          *FailedWork            `protobuf:"bytes,5,opt,name=hold,proto3" json:"hold,omitempty"`                       // why the task is held
-	Begins        bool                   `protobuf:"varint,200,opt,name=begins,proto3" json:"begins,omitempty"`                // ignored since release 0.6
+	Begins        bool                   `protobuf:"varint,200,opt,name=begins,proto3" json:"begins,omitempty"`                // a task with a limit of attempts begins its first step
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -18951,7 +18960,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\n" +
 	"AttemptRef\x12*\n" +
 	"\x04task\x18\x01 \x01(\v2\x16.baton.wire.v1.TimerIDR\x04task\x12\x14\n" +
-	"\x05token\x18\x02 \x01(\x04R\x05token\"\x86\x05\n" +
+	"\x05token\x18\x02 \x01(\x04R\x05token\"\xac\x05\n" +
 	"\n" +
 	"TimerState\x12\x1a\n" +
 	"\bfailures\x18\x01 \x01(\rR\bfailures\x12.\n" +
@@ -18972,7 +18981,8 @@ const file_wire_log_proto_rawDesc = "" +
 	"\awaiting\x18\x11 \x01(\tR\awaiting\x12#\n" +
 	"\rspans_restore\x18\x12 \x01(\bR\fspansRestore\x12 \n" +
 	"\fhas_given_up\x18\x13 \x01(\bR\n" +
-	"hasGivenUp\x12%\n" +
+	"hasGivenUp\x12$\n" +
+	"\x0ehas_fed_stream\x18\x14 \x01(\bR\fhasFedStream\x12%\n" +
 	"\x0emay_have_steps\x18\xc8\x01 \x01(\bR\fmayHaveSteps\"\xde\x02\n" +
 	"\fStreamRecord\x12\x10\n" +
 	"\x03tab\x18\x01 \x01(\tR\x03tab\x12\x1a\n" +

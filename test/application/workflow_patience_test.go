@@ -9,6 +9,7 @@ import (
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/handlers"
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 func TestWorkflowOutlastsTrouble(t *testing.T) {
@@ -98,5 +99,54 @@ func TestWorkflowIsHeldIfTheLastAttemptOfAStepIsLost(t *testing.T) {
 		f.wantEffects("charge")
 		f.retry("s")
 		f.wantResults("")
+	})
+}
+
+func TestLimitOfATaskDoesNotEndItsLostFirstStep(t *testing.T) {
+	runWorkflow(t, func(t *testing.T, f *workflow) {
+		f.start(f.stepWith("charge", takes(time.Minute)), f.step("ship"))
+		f.CrashOwner("s")
+		f.Advance(time.Hour)
+		f.wantEffects("charge", "charge", "ship")
+	}, handlers.TaskAttempts(1))
+}
+
+func TestAnswerToAWaitThatIsOverIsNeverDropped(t *testing.T) {
+	var task handlers.TypedTask[none]
+	run(t, func(mux *handlers.Mux) {
+		task = handlers.Task(mux, "flow", func(t *handlers.TaskCtx, _ none) (none, error) {
+			return none{}, handlers.Sleep(t, "nap", time.Hour)
+		}, func(*handlers.Tx, none, error) error { return nil })
+		answer := func(tx *handlers.Tx) error { return task.Resolve(tx, "approval", true) }
+		handlers.HandleInternal(mux, tell, func(tx *handlers.Tx, _ string) (none, error) { return none{}, answer(tx) })
+		mux.OnAlarm(func(tx *handlers.Tx, _ string, _ []byte) error { return answer(tx) })
+		mux.OnUndeliverable(func(tx *handlers.Tx, _ handlers.Message, err error) error { return note(tx, "%v", baton.CodeOf(err)) })
+	}, func(t *testing.T, a *app) {
+		s, sender := a.open("s"), a.open("sender")
+		a.do(s, setAlarm(0))
+		a.do(sender, send("s", "yes"))
+		a.Advance(time.Minute)
+		a.wantKept("s", 1)
+		a.do(s, func(tx *handlers.Tx) error { return task.Start(tx, none{}) })
+		a.do(sender, send("s", "yes"))
+		a.wantJournal("sender", "wait_ended", "other_wait")
+	})
+}
+
+func TestTaskOfAStreamKeepsItsLimitWhenTheReaderLeaves(t *testing.T) {
+	run(t, func(mux *handlers.Mux) {
+		speak := handlers.Task(mux, "speak", func(*handlers.TaskCtx, string) (none, error) {
+			return none{}, errors.New("the prompt is too long")
+		}, func(tx *handlers.Tx, _ none, _ error) error { return note(tx, "given up") })
+		serveTalk(talkHooks{
+			Open:  func(tx *handlers.Tx, s *talkServer, _ int) error { return speak.Start(tx, s.ID()) },
+			Close: func(*handlers.Tx, *talkServer, handlers.StreamEnd) error { return nil },
+		})(mux)
+	}, func(t *testing.T, a *app) {
+		st := openTalk(t, a.open("s"), 0)
+		a.Advance(2 * time.Second)
+		rig.Must(t, st.Close(t.Context()))
+		a.Advance(time.Minute)
+		a.wantJournal("s", "given up")
 	})
 }

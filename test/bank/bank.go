@@ -70,8 +70,7 @@ const (
 	flakyAlarm = "bank/flaky/"
 )
 
-// Register adds the application to mux. Alarms of other names go to others, also those that
-// Baton gives up because three owners in a row have crashed.
+// Register adds the application to mux. Alarms of other names go to others.
 func Register(mux *handlers.Mux, others func(tx *handlers.Tx, name string, payload []byte) error) {
 	work := registerWork(mux)
 	handlers.Handle(mux, start, func(tx *handlers.Tx, p Plan) (struct{}, error) {
@@ -111,23 +110,6 @@ func Register(mux *handlers.Mux, others func(tx *handlers.Tx, name string, paylo
 			return update(tx, func(a *account) error { return a.runFlakyAlarm(payload) })
 		}
 		return others(tx, name, payload)
-	})
-	mux.OnAlarmFailure(func(tx *handlers.Tx, name string, payload []byte, err error) error {
-		ownersCrashed := baton.CodeOf(err) == baton.CodeHandlerPanic
-		ours := strings.Contains(name, "bank")
-		if !ours && ownersCrashed {
-			return others(tx, name, payload)
-		}
-		if !ours || name == tickAlarm {
-			return nil
-		}
-		return update(tx, func(a *account) error {
-			if !ownersCrashed {
-				a.fault("the alarm %s was given up: %v", name, err)
-			}
-			a.Coins, a.Held = a.Coins+1, a.Held-1
-			return nil
-		})
 	})
 }
 
@@ -226,7 +208,7 @@ func (a *account) send(tx *handlers.Tx, to string, hops int) error {
 // receive takes a coin, and passes it back while it has hops left. It refuses some coins, which return.
 func (a *account) receive(tx *handlers.Tx, c coin) error {
 	if c.Number%7 == 0 {
-		return errors.New("refused on purpose")
+		return baton.AppError("refused", "on purpose")
 	}
 	if last := a.Received[tx.Sender()]; c.Number <= last {
 		a.fault("message %d from %s arrived after message %d", c.Number, tx.Sender(), last)

@@ -14,6 +14,7 @@ import (
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/test/bank"
 	"github.com/baton-cluster/baton/test/jepsen-lite/check"
 	"github.com/baton-cluster/baton/test/jepsen-lite/history"
 	"github.com/baton-cluster/baton/test/jepsen-lite/proc"
@@ -35,6 +36,7 @@ func (t *torture) checkCluster(ctx context.Context, r *report) {
 	if ctx.Err() != nil {
 		return
 	}
+	bank.RetryHeldWork(heal, t.cluster.admin)
 	timeouts := t.countUndecided()
 	t.say("reading %d sessions", len(t.load.finished))
 	by := history.BySession(t.rec.Ops())

@@ -17,8 +17,7 @@ import (
 const (
 	// bankRate is how many recurring alarms of all accounts run in a second.
 	bankRate = 30
-	// bankLimit is how long the coins may take to come back in a healed cluster. An alarm is retried
-	// for half a minute.
+	// bankLimit is how long the coins may take to come back in a healed cluster.
 	bankLimit = 60 * time.Second
 )
 

@@ -17,6 +17,7 @@ import (
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/server"
 	"github.com/baton-cluster/baton/store/state"
+	"github.com/baton-cluster/baton/test/bank"
 	"github.com/baton-cluster/baton/test/rig"
 )
 
@@ -198,6 +199,9 @@ func (w *world) settle(n *nemesis, a *admin.Client, ledgers map[string]*ledger, 
 	for _, c := range w.clients {
 		c.close()
 	}
+	retries, stop := context.WithTimeout(context.Background(), time.Minute)
+	defer stop()
+	bank.RetryHeldWork(retries, a)
 	time.Sleep(30 * time.Second) // the last alarms run without a client
 	last := w.newClient(len(w.clients))
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)

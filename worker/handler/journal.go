@@ -154,6 +154,9 @@ func (tx *Tx) applySteps(report *wire.TaskReport, t *wire.Timer, next *wire.Time
 	if hadOutcome, err = j.recordAll(steps.GetOutcomes()); err != nil {
 		return false, err
 	}
+	if steps.GetBegins() {
+		next.State.MayHaveSteps = true
+	}
 	if steps.GetHold() != nil {
 		next.State.Kept = steps.GetHold()
 	}

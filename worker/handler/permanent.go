@@ -51,3 +51,10 @@ func IsDecision(err error) bool {
 	isOwnCode := wire.AsError(err).App() != "" && !errors.Is(err, ErrRefusal)
 	return (isOwnCode || errors.As(err, new(PermanentError))) && !NeedsOtherCode(err)
 }
+
+// IsUntimelyAnswer reports whether a handler has failed because it has resolved a wait in which its task is not. The sender of a
+// message learns of that, as a caller does. Other work has nobody to tell, so it is retried and listed.
+func IsUntimelyAnswer(err error) bool {
+	code := wire.CodeOf(err)
+	return code == wire.Code_WAIT_ENDED || code == wire.Code_OTHER_WAIT
+}

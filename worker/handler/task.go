@@ -71,6 +71,7 @@ type TaskAttempt struct {
 	Input, Checkpoint  []byte // must not be modified
 	Outputs            uint64 // how many outputs the task had emitted when it saved Checkpoint
 	HasJournal         bool
+	HasSteps           bool             // an earlier attempt has begun a step or a wait
 	Hold               *wire.FailedWork // why the task is held, or nil
 	NotePayload        func(bytes int)  // if set, counts a large report or call as the attempt's memory
 }

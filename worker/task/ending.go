@@ -93,7 +93,7 @@ func (s *Steps) planEnd(err error) (*wire.TaskReport, error) {
 }
 
 // isPlain reports whether the task has reached no step and no wait. s.mu is held.
-func (s *Steps) isPlain() bool { return len(s.replay.names) == 0 }
+func (s *Steps) isPlain() bool { return !s.info.HasSteps && len(s.replay.names) == 0 }
 
 // isLimited reports whether the task is plain, and its application prefers an error to a long wait. s.mu is held.
 func (s *Steps) isLimited() bool { return s.isPlain() && s.info.Policy.Attempts != 0 }

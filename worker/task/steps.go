@@ -142,14 +142,14 @@ func (s *Steps) Begin(keys []string, attempts uint32) ([]Answer, error) {
 	if !mustReport {
 		return answers, err
 	}
-	if _, err := s.reporter.sendAfterOutputs(&wire.TaskReport{Steps: &wire.StepReport{}}); err != nil {
+	if _, err := s.reporter.sendAfterOutputs(&wire.TaskReport{Steps: &wire.StepReport{Begins: true}}); err != nil {
 		return nil, s.abort(err)
 	}
 	return answers, nil
 }
 
-// begin also returns whether the session must learn that a step begins, because operators would see a hold that is over
-// until the step has ended.
+// begin also returns whether the session must learn that a step begins: because the task's limit of attempts no longer applies
+// even if this attempt is lost, or because operators would see a hold that is over until the step has ended.
 func (s *Steps) begin(keys []string, attempts uint32) (answers []Answer, mustReport bool, _ error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -166,6 +166,8 @@ func (s *Steps) begin(keys []string, attempts uint32) (answers []Answer, mustRep
 		if attempts != 0 && s.usedAttempts() > attempts && !s.info.Hold.GetPastReplay() {
 			return nil, false, s.end(errLastAttemptLost)
 		}
+		mustReport = s.info.Policy.Attempts != 0 && !s.info.HasSteps
+		s.info.HasSteps = true
 		if s.info.Hold != nil && !s.info.Hold.GetPastReplay() {
 			mustReport = true
 			s.info.Hold = nil

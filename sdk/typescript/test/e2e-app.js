@@ -28,9 +28,9 @@ const job = defineSession({
   },
 })
 
-// The handlers of an order fail until the call `fix`.
+// The handlers of an order fail until the call `fix`; permanently, if it has the hook.
 function apply(tx, value) {
-  if (!tx.state.fixed) throw new PermanentError('a bug')
+  if (!tx.state.fixed) throw new (tx.session.startsWith('hooked:') ? PermanentError : Error)('a bug')
   tx.push('applied', value)
 }
 const order = {

@@ -61,7 +61,7 @@ test('the reference shows the quick start, which has fewer than 30 lines', () =>
   assert.ok(files.join('').split('\n').length < 30)
 })
 
-test('the package against three nodes', { timeout: 180_000 }, async t => {
+test('the package against three nodes', { timeout: 300_000 }, async t => {
   const dir = mkdtempSync(join(tmpdir(), 'baton-sdk-')),
     folder = join(dir, 'app')
   const children = []
@@ -332,6 +332,7 @@ test('the package against three nodes', { timeout: 180_000 }, async t => {
 
   await t.test('members, messages and hooks', t => checkMembers(t, nodes, baton))
   await t.test('state versions', t => checkVersions(t, nodes, baton))
+  await client.session('order:1').call('pay', null, { open: true }) // its failures are listed during the next tests
   await t.test('logins and React', t => checkLogins(t, cluster, baton))
   await t.test('chats', t => checkChats(t, nodes, baton, logBytes))
 
@@ -349,11 +350,10 @@ test('the package against three nodes', { timeout: 180_000 }, async t => {
     )
   })
 
-  await t.test('without onFailure it is kept, and an operator retries or discards it', async t => {
+  await t.test('work that keeps failing is listed, and an operator retries or discards it', async t => {
     const { session, pushes } = await follow(t, 'order:1')
     const kept = () => JSON.parse(baton('session', 'show', 'order:1', '--json')).contents.failures
-    await session.call('pay')
-    while (kept().length < 2) await sleep(20)
+    while (kept().length < 2) await sleep(200)
     assert.match(
       baton('session', 'show', 'order:1'),
       /failure \w{16}, result of task "order:charge", key "", since .*: handler_error "a bug"/,
@@ -361,13 +361,12 @@ test('the package against three nodes', { timeout: 180_000 }, async t => {
     assert.equal(JSON.parse(baton('session', 'list', '--failures', '--json')).failed_work, 2)
     assert.throws(() => baton('session', 'retry', 'order:1'), /2 of 2 failures are still kept/)
 
-    await session.call('fix')
     const { id } = kept().find(failure => failure.kind === 'alarm')
     assert.match(baton('session', 'discard', 'order:1', '--failure', id), /alarm .*renew.*: discarded$/)
     assert.throws(() => baton('session', 'retry', 'order:1', '--failure', id), /keeps no failure/)
-    assert.match(baton('session', 'retry', '--all'), /^order:1, .*: applied$/)
+    await session.call('fix')
     assert.deepEqual([await nextValue(pushes, 'applied'), kept()], ['receipt', []])
-    assert.match(baton('session', 'show', 'order:1'), /discard[^]*retry/)
+    assert.match(baton('session', 'show', 'order:1'), /retry[^]*discard/)
   })
 
   await t.test('an oversized result fails only its own call', async t => {

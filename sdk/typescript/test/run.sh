@@ -7,4 +7,4 @@ npm install --prefer-offline --no-fund --no-audit --loglevel=error
 npm run --silent minify | cmp -s - ../../gateway/web/jsclient/baton.mjs ||
   { echo 'the client that nodes serve is not the one of sdk/typescript: run make jsclient' >&2; exit 1; }
 npm test
-node --test --test-reporter=spec test/e2e.js
+node --test --test-force-exit --test-reporter=spec test/e2e.js
