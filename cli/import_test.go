@@ -125,9 +125,11 @@ func TestImport(t *testing.T) {
 	})
 	t.Run("a quota only warns", func(t *testing.T) {
 		s.expect(t, exitOK, "settings set identity-bytes=1MiB --force")
-		const line = `{"id":"room","identity":"eve","data":[{"kind":"key","key":"a","text":%[1]q},` +
-			`{"kind":"map","collection":"m","key":"a","text":%[1]q}]}`
-		s.importText(t, fmt.Sprintf(line, strings.Repeat("x", 600<<10)), exitOK, options, `user "eve" has 1.2 MiB`)
+		const line = `{"id":%[2]q,"identity":"eve","shared":%[3]v,"data":[{"kind":"key","key":"a","text":%[1]q},` +
+			`{"kind":"map","collection":"m","key":"a","text":%[1]q}]}` + "\n"
+		text := strings.Repeat("x", 600<<10)
+		lines := fmt.Sprintf(line, text, "room", true) + fmt.Sprintf(line, text, "diary", false) // the room counts for nobody
+		s.importText(t, lines, exitOK, "--ttl 1h --state-version 0", `user "eve" has 1.2 MiB`)
 		if r := s.importText(t, `{"id":"note","identity":"ada","data":[]}`, exitOK, options); strings.Contains(r.stderr, `"eve"`) {
 			t.Errorf("the import of another user's session warns: %s", r.stderr)
 		}

@@ -248,6 +248,9 @@ func addRestoredSession(tx *state.Tx, s *state.Session, c *wire.EndRestore) {
 		tx.Emit(state.Event{Kind: state.EventSession, Session: s.ID})
 	}
 	s.FirstEpoch, s.Recovery, s.Change = s.Epoch, currentRecovery(tx), tx.Position()
+	if s.Shared && !s.Opener().IsZero() { // guests may have stored all of it
+		tx.ChargeNobody(s)
+	}
 	tx.AddSession(s)
 	for _, v := range c.GetRevocations() {
 		own := &wire.Revocation{Session: s.ID, Identity: v.GetIdentity(), IssuedUs: v.GetIssuedUs(), By: truncateNote(v.GetBy())}

@@ -53,7 +53,11 @@ func openSession(tx *state.Tx, c *wire.OpenSession, res *wire.Result) wire.Code 
 	if code := checkOpen(tx, c, s.Bytes()); code != wire.Code_OK {
 		return code
 	}
-	if !mayOpen(tx, s, userCall) {
+	kind := userCall
+	if c.GetBy() == wire.OpenedByNode {
+		kind = backEndCall
+	}
+	if !mayOpen(tx, s, kind) {
 		return wire.Code_QUOTA_EXCEEDED
 	}
 	s.ResetTTL(tx.TimeUS()) // a new session counts as detached (S8)

@@ -25,6 +25,9 @@ const (
 	allowanceSendLimit eighths = 20
 )
 
+// loginAllowance is the size up to which a back end can open and fill a session of a user who is full, so that she can log in.
+const loginAllowance = 4 << 10
+
 // workAllowance returns how much a session's own work can store for one payer although space is short, so that a clock
 // goes on, an auction closes and a seat is freed.
 func workAllowance(quota uint64) int { return int(min(max(16<<10, quota/4096), math.MaxInt32)) }
@@ -55,7 +58,7 @@ func mayOpen(tx *state.Tx, s *state.Session, kind writeKind) bool {
 	switch rule := quotaRules[kind]; {
 	case !hasPlace(token), !hasPlace(user), !fitsLimit(token, s.Bytes(), callLimit):
 		return false
-	case fitsLimit(user, s.Bytes(), rule.limit):
+	case fitsLimit(user, s.Bytes(), rule.limit), kind == backEndCall:
 		return true
 	default:
 		return rule.isOwn && fitsReserve(user, s.Bytes())
@@ -65,7 +68,7 @@ func mayOpen(tx *state.Tx, s *state.Session, kind writeKind) bool {
 // fitsQuota reports whether the payer can afford a Write that makes its session grow by so many bytes.
 func (p *writePlan) fitsQuota(tx *state.Tx, s *state.Session, c *wire.Write, grown int) bool {
 	b := &p.bill
-	bytes := p.paidGrowth(s, grown) + b.paidMessageBytes
+	bytes := p.paidGrowth(tx, s, grown) + b.paidMessageBytes
 	if bytes <= 0 {
 		return true
 	}
@@ -77,8 +80,13 @@ func (p *writePlan) fitsQuota(tx *state.Tx, s *state.Session, c *wire.Write, gro
 		return p.fitsSessionWork(tx, s, a, limit, bytes)
 	case fitsLimit(a, bytes, limit):
 		return true
-	case b.isOwn:
-		return sendsLittle && fitsReserve(a, bytes)
+	case b.isOwn && sendsLittle && fitsReserve(a, bytes):
+		return true
+	case b.isJoin && sendsLittle:
+		b.isOwn = false // so it counts in ImposedBytes
+		return p.fitsJoin(tx, s, a, bytes)
+	case b.kind == backEndCall:
+		return b.paidMessageBytes == 0 && s.StoredBytes()+p.stored <= loginAllowance && bytes <= loginAllowance
 	case b.delivered != nil && b.paidBy == itsUser:
 		return fitsDelivery(a, bytes, b.delivered)
 	}
@@ -86,7 +94,12 @@ func (p *writePlan) fitsQuota(tx *state.Tx, s *state.Session, c *wire.Write, gro
 }
 
 // paidGrowth returns the part of the session's growth that counts against the payer's quota. It may be negative.
-func (p *writePlan) paidGrowth(s *state.Session, grown int) int {
+func (p *writePlan) paidGrowth(tx *state.Tx, s *state.Session, grown int) int {
+	// What others have paid for is refunded to them. If it paid for messages too, a full user could move their data away for ever.
+	refundedToOthers := 0
+	if p.stored < 0 && p.bill.paidMessageBytes > 0 {
+		refundedToOthers = max(0, -p.stored-tx.PaidBytes(s, p.bill.guest))
+	}
 	switch {
 	case s.Closing: // only its messages outlast the session
 		return 0
@@ -95,9 +108,18 @@ func (p *writePlan) paidGrowth(s *state.Session, grown int) int {
 	case p.bill.isOfGuest():
 		pending := grown - p.unread - p.stored // replies and pushes
 		free := max(0, -s.UnpaidPendingBytes())
-		return p.stored + max(0, pending-free)
+		return p.stored + refundedToOthers + max(0, pending-free)
 	}
-	return grown - p.unread
+	return grown - p.unread + refundedToOthers
+}
+
+// fitsJoin reports whether the join of a user who is full may add so many bytes. She must join before she can delete.
+func (p *writePlan) fitsJoin(tx *state.Tx, s *state.Session, a state.Allowance, bytes int) bool {
+	allowance := workAllowance(a.Quota.GetBytes())
+	if tx.ImposedBytes(s, p.bill.guest)+bytes <= allowance {
+		return true
+	}
+	return bytes <= allowance && fitsLimit(a, bytes, replyLimit)
 }
 
 // chooseLimit returns the part of the quota up to which the payer may add so many bytes.

@@ -15,7 +15,9 @@ const (
 	userAlarm                    // also a leave hook
 	// unpaidSessionWork is a tick, a signal or a save, or an alarm or a leave hook whose user is unknown or cannot pay.
 	unpaidSessionWork
-	// unpaidWork is all the rest: the work of a back end or a node, and of a guest who cannot pay (state.Reader.CanPay).
+	// backEndCall is a back end's call or open. It differs from unpaidWork only in loginAllowance.
+	backEndCall
+	// unpaidWork is all the rest: other work of a back end or a node, and of a guest who cannot pay (state.Reader.CanPay).
 	unpaidWork
 )
 
@@ -26,6 +28,7 @@ var quotaRules = [...]quotaRule{
 	userMessage:       {paidBy: itsUser, limit: backgroundLimit},
 	userAlarm:         {paidBy: itsUser, limit: backgroundLimit, isSessionWork: true},
 	unpaidSessionWork: {paidBy: theOpener, limit: callLimit, isSessionWork: true},
+	backEndCall:       {paidBy: theOpener, limit: callLimit},
 	unpaidWork:        {paidBy: theOpener, limit: callLimit},
 }
 
@@ -52,6 +55,8 @@ func classifyWrite(tx *state.Tx, s *state.Session, c *wire.Write, user wire.Call
 		return kind
 	case string(c.GetUser()) == wire.UnknownUser, kind == userAlarm && !user.IsZero():
 		return unpaidSessionWork
+	case kind == userCall && user.IsZero() && (c.GetNode() != nil || c.GetUnowned() != nil):
+		return backEndCall
 	}
 	return unpaidWork
 }
@@ -75,6 +80,8 @@ func classifyCause(c *wire.Write) writeKind {
 // bill holds what budgets and quotas need to know of a Write, apart from the growth of its session.
 type bill struct {
 	quotaRule
+	kind      writeKind
+	isJoin    bool           // the Write records a member who joins, or is that of the join hook
 	guest     wire.CallerKey // the payer, or zero if that is the opener
 	delivered *wire.Message  // the message whose handler has made the Write, or nil
 	// messageBytes is the charge of the messages that the Write sends, and paidMessageBytes the part that counts for the
@@ -89,8 +96,11 @@ type bill struct {
 
 func newBill(tx *state.Tx, s *state.Session, c *wire.Write, delivered *wire.Message) bill {
 	user := wire.DecodeCallerKey(c.GetUser())
+	kind := classifyWrite(tx, s, c, user)
 	b := bill{
-		quotaRule: quotaRules[classifyWrite(tx, s, c, user)],
+		quotaRule: quotaRules[kind],
+		kind:      kind,
+		isJoin:    kind == userCall && len(c.GetMembers()) > 0,
 		delivered: delivered,
 		closes:    s.Closing || c.GetClose(),
 		expires:   delivered.GetExpiresUs() != 0 && !setsTimer(c),

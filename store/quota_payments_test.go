@@ -83,6 +83,41 @@ func TestWhoeverAddsBytesPays(t *testing.T) {
 	}
 }
 
+func TestFullUserCanJoinAndLogIn(t *testing.T) {
+	h := newRoom(t)
+	h.ok(h.changeBy("ada", sized("files", userQuota/2)))
+	h.ok(commandOf(&wire.SetLimits{IdentityQuota: &wire.Quota{Sessions: 3, Bytes: userQuota / 10}}))
+	join := func(key string, bytes int) *wire.Command {
+		return with(h.changeBy("ada", sized(key, bytes)), func(c *wire.Command) {
+			c.GetWrite().Members = []*wire.MemberChange{{Member: &wire.Member{Id: "ada", Identity: "ada"}}}
+		})
+	}
+	h.refuse(wire.Code_QUOTA_EXCEEDED, h.changeBy("ada", put("here", "ada")))
+	h.ok(join("a", 10<<10))
+	h.refuse(wire.Code_QUOTA_EXCEEDED, join("b", 10<<10))
+
+	login := as("ada", 0, h.openCmd("login", "w1"))
+	h.refuse(wire.Code_QUOTA_EXCEEDED, login)
+	login.GetOpen().By = wire.OpenedByNode
+	h.ok(login)
+}
+
+// Bob stores, and Eve, who is full, deletes his data and sends it on.
+func TestFullUserCannotMoveTheDataOfOthers(t *testing.T) {
+	h := newRoom(t)
+	h.open("archive", "w1")
+	move := func(user string) *wire.Command {
+		return causedBy(user, h.hookCmd(func(w *wire.Write) {
+			w.Changes = []*wire.Change{del("file")}
+			w.Sends = []*wire.Message{{To: "archive", Method: "store", Payload: make([]byte, userQuota/4)}}
+		}))
+	}
+	h.ok(h.changeBy("bob", sized("file", userQuota/2)))
+	h.ok(h.sendBy("eve", &wire.Message{To: "archive", Method: "store", Payload: make([]byte, userQuota*9/10)}))
+	h.refuse(wire.Code_QUOTA_EXCEEDED, move("eve"))
+	h.ok(move("bob"))
+}
+
 func TestPaymentsAddUpToTheSession(t *testing.T) {
 	h, rng := newRoom(t), rand.New(rand.NewPCG(1, 2))
 	users := []string{"", "ada", "bob", "cy", "eve"}

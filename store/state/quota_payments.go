@@ -109,6 +109,20 @@ func (r *Reader) ImposedBytes(s *Session, guest wire.CallerKey) int {
 	return p.bytes - p.own + p.pending
 }
 
+// PaidBytes returns how many of a session's stored bytes count for a guest, or for the opener if guest is the zero key.
+func (r *Reader) PaidBytes(s *Session, guest wire.CallerKey) int {
+	if guest.IsZero() {
+		return s.StoredBytes() - s.paidBytes
+	}
+	return r.findPayment(s, guest).bytes
+}
+
+// noPayer stands for the unknown users who have stored the bytes of a restored session. No API token has this name.
+var noPayer = wire.CallerKey{Kind: wire.CallerToken, Name: "\x00"}
+
+// ChargeNobody makes the stored bytes of a new session count for no user.
+func (tx *Tx) ChargeNobody(s *Session) { tx.pay(s, payment{payer: noPayer, bytes: s.StoredBytes()}) }
+
 // pay adds to the payment of add.payer. It returns the change of the payment's bytes, which never fall below zero.
 func (tx *Tx) pay(s *Session, add payment) int {
 	if add.bytes == 0 && add.unread == 0 && add.pending == 0 {
