@@ -13,7 +13,7 @@ import (
 const certWarning = 30 * 24 * time.Hour
 
 // Advice returns warnings that need an operator's action even if the cluster is healthy:
-// failed work, full budgets and disks, unreadable sessions, a pending jump of log time, drained nodes, damaged files, expiring certificates and wrong clocks.
+// failed work, full budgets and disks, unreadable sessions, drained nodes, damaged files, expiring certificates and wrong clocks.
 func (st *Status) Advice() (out []string) {
 	takes := "no sessions"
 	if !slices.ContainsFunc(st.Nodes, func(n NodeStatus) bool { return n.State == "active" }) {
@@ -34,9 +34,6 @@ func (st *Status) Advice() (out []string) {
 	if st.FeatureLevel != 0 && st.BuildFeatureLevel > st.FeatureLevel {
 		out = append(out, "the upgrade is not final, so the previous build can return and new features are off: baton upgrade finalize")
 	}
-	if us := st.TimeJump.PendingUS; us != 0 && len(st.Cells) == 0 {
-		out = append(out, jumpAdvice(us, st.Cell))
-	}
 	if len(st.Nodes) == 1 && st.NodesMissing > 0 {
 		out = append(out, "this node expects others to join: to run it alone, baton settings set target-voters=1")
 	}
@@ -52,9 +49,6 @@ func (st *Status) Advice() (out []string) {
 	}
 	for _, c := range st.Cells {
 		out = slices.Concat(out, c.DiskBudget.advice("disk budget of cell "+c.Name, diskRemedy))
-		if c.PendingJumpUS != 0 {
-			out = append(out, jumpAdvice(c.PendingJumpUS, c.Name))
-		}
 	}
 	for _, n := range st.Nodes {
 		if st.votesAlone(n) {
@@ -150,18 +144,6 @@ func (b Budget) advice(name, remedy string) []string {
 		return nil
 	}
 	return []string{fmt.Sprintf("the %s is %.0f%% full, and %s", name, percent, remedy)}
-}
-
-// jumpAdvice describes the pending jump of a cell's log time. cell may be empty.
-func jumpAdvice(us uint64, cell string) string {
-	text := fmt.Sprintf(
-		"log time is %s behind the voters' clocks, so alarms are late: if the clocks are right, baton time-jump confirm",
-		(time.Duration(us) * time.Microsecond).Round(time.Second),
-	)
-	if cell != "" {
-		text += " --cell " + cell
-	}
-	return text
 }
 
 func setAsideAdvice(node, dir string) string {

@@ -45,7 +45,6 @@ type CellStatus struct {
 	// Only Client.Status sets the remaining fields. Trouble is why the cell is not healthy, and the others are
 	// from the cell's own Status.
 	Trouble        string  `json:"trouble,omitempty"`
-	PendingJumpUS  uint64  `json:"pending_jump_us,omitempty"`
 	DiskBudget     Budget  `json:"disk_budget,omitzero"`
 	CallsPerSecond float64 `json:"calls_per_s,omitempty"`
 }

@@ -5,7 +5,7 @@ import "context"
 // TimeJump describes the jumps by which log time makes up for outages.
 type TimeJump struct {
 	// PendingUS is the jump that waits for an operator's decision, in microseconds; 0: none. Until
-	// then, alarms and TTLs from before the outage are late by that much.
+	// then, the cell serves nothing.
 	PendingUS uint64 `json:"pending_us"`
 	// TotalUS is the sum of all jumps so far, in microseconds.
 	TotalUS uint64 `json:"total_us"`
@@ -13,16 +13,12 @@ type TimeJump struct {
 
 // TimeJumpDecision is the request of DecideTimeJump.
 type TimeJumpDecision struct {
-	// PendingUS must equal TimeJump.PendingUS, so that the decision applies to the jump that the
-	// operator has seen.
-	PendingUS uint64 `json:"pending_us"`
 	// Dismiss drops the jump instead of applying it.
 	Dismiss bool `json:"dismiss,omitempty"`
 }
 
 // DecideTimeJump confirms or dismisses the pending jump of log time. A confirmed jump cannot be undone:
-// the sessions and keys whose TTL ends within it expire. It returns NO_SUCH_JUMP if no jump of that
-// length is pending.
+// the sessions and keys whose TTL ends within it expire. It returns NO_SUCH_JUMP if no jump is pending.
 func (a *Client) DecideTimeJump(ctx context.Context, d TimeJumpDecision) (TimeJump, error) {
 	return call(ctx, a, MethodDecideTimeJump, d)
 }

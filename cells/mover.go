@@ -178,8 +178,6 @@ func (m *mover) explainRefusal(h *wire.Handoff, err error) error {
 		)
 	case wire.Code_UPGRADE_NOT_FINAL:
 		return wire.Errorf(code, "cell %s has a lower feature level: run `baton upgrade finalize`", name)
-	case wire.Code_CHANGE_MISMATCH:
-		return wire.Errorf(wire.Code_RETRY, "a jump of log time is pending in cell %s: decide it with `baton time-jump`", name)
 	}
 	return err
 }

@@ -407,6 +407,7 @@ func (p *program) buildConfig(ctx context.Context, s startFlags, mux *handlers.M
 		BackupKeys:    s.backupKeys,
 		OpenBucket:    s3.Open,
 		TuneGC:        true,
+		TrustClocks:   s.devNames,
 		Web:           s.webConfig(p.page),
 		NonVoter:      !slices.Contains(s.roles, "server"),
 		Capacity:      s.capacity,

@@ -16,7 +16,7 @@ func newTimeJumpCmd(con *console) *cobra.Command {
 		Use:   "time-jump",
 		Short: "Show, confirm or dismiss the jump of log time after a long outage",
 		Long: "After an outage or a restore, log time jumps ahead by the time that the voters' clocks show to have passed.\n" +
-			"A jump of more than a day, or one that a single remaining voter reports, waits for your decision.",
+			"Before a jump of more than a day, or of 30 days if several voters agree, the cluster waits for your decision.",
 		Example: "  baton time-jump\n  baton time-jump confirm",
 		Args:    cobra.NoArgs,
 	}, func(ctx context.Context, a *admin.Client, _ []string) (admin.TimeJump, error) {
@@ -34,11 +34,7 @@ func newTimeJumpDecisionCmd(con *console, verb, short string, dismiss bool) *cob
 	return withCellFlag(
 		bindAdminCall(con, &cobra.Command{Use: verb, Short: short, Example: "  baton time-jump " + verb, Args: cobra.NoArgs},
 			func(ctx context.Context, a *admin.Client, _ []string) (admin.TimeJump, error) {
-				st, err := a.Status(ctx)
-				if err != nil {
-					return admin.TimeJump{}, err
-				}
-				return a.DecideTimeJump(ctx, admin.TimeJumpDecision{PendingUS: st.TimeJump.PendingUS, Dismiss: dismiss})
+				return a.DecideTimeJump(ctx, admin.TimeJumpDecision{Dismiss: dismiss})
 			}, printTimeJump),
 	)
 }

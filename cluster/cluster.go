@@ -107,12 +107,13 @@ func Open(ctx context.Context, config Config) (*Cluster, error) {
 	c.ctx = c.group.Context()
 	c.Levels = &Levels{cfg: &c.cfg, record: c.record, group: c.group, view: c.fsm.View}
 	c.timeKeeper = &timeKeeper{
-		self:          cfg.ID,
-		group:         c.group,
-		view:          c.fsm.View,
-		clock:         cfg.Clock,
-		log:           cfg.Log,
-		votersChanged: make(chan struct{}, 1),
+		self:         cfg.ID,
+		group:        c.group,
+		view:         c.fsm.View,
+		clock:        cfg.Clock,
+		log:          cfg.Log,
+		trustsClocks: cfg.TrustClocks,
+		decisions:    make(chan jumpDecision),
 	}
 	c.group.WhileLeader(c.timeKeeper.run)
 	c.fsm.Subscribe(c.onApplied)
@@ -278,7 +279,7 @@ func (c *Cluster) onApplied(index uint64, events []state.Event) {
 }
 
 // recordVoters does nothing unless events show a change of the voters or a restored snapshot. It then passes the new
-// set of voters to the tracking of leases (L4), and has the voters' clocks checked. It also records the number of
+// set of voters to the tracking of leases (L4). It also records the number of
 // voters and the addresses of the other servers in the data directory.
 func (c *Cluster) recordVoters(events []state.Event) {
 	for _, e := range events {
@@ -292,7 +293,6 @@ func (c *Cluster) recordVoters(events []state.Event) {
 			config, voters = s.Voters()
 			c.formerVoters.applyConfig(now, config, voters, e.Kind == state.EventRestored)
 		})
-		c.timeKeeper.notifyVotersChanged()
 		if e.Kind == state.EventVoters && len(voters) > 1 {
 			c.group.GoUnlessClosing(c.recordPeers)
 		}

@@ -105,6 +105,8 @@ type Config struct {
 	// ConfirmedReads disables the leader's lease for reads of Redis keys. While this node leads, it then asks a
 	// majority whether it still leads before it answers each batch of such reads.
 	ConfirmedReads bool
+	// TrustClocks makes log time jump by whatever the clocks show, without an operator's decision.
+	TrustClocks bool
 	// OnIsolated, if set, is called when this node cuts its connections because
 	// its disk hangs, and while it is cut off from a working majority. Local
 	// proposals may get no result until the fault ends.

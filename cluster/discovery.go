@@ -516,7 +516,7 @@ func (c *Cluster) NotReadyReason() error {
 	if c.group.DiskState() == wire.DiskFull {
 		return wire.Errorf(wire.Code_UNAVAILABLE, "its disk is full: enlarge the disk, or delete other files there")
 	}
-	if why := cmp.Or(c.cell.addWait.lastError(), c.settled.lastError()); why != nil {
+	if why := cmp.Or(c.timeKeeper.pendingError(), c.cell.addWait.lastError(), c.settled.lastError()); why != nil {
 		return why
 	}
 	if id, _ := c.Leader(); id == c.cfg.ID {

@@ -7,12 +7,16 @@ const (
 	faultJoined  = "not_joined"
 	faultVotes   = "votes_pending"
 	faultLoading = "loading_snapshot"
+	faultJump    = "time_jump"
 )
 
 // Faults returns the reasons why this node is not healthy at present, such as a missing leader or a snapshot that is
 // still loading. The result is empty on a healthy node. Faults sends no request and writes nothing.
 func (c *Cluster) Faults() []Fault {
 	out := c.group.LocalFaults()
+	if err := c.timeKeeper.pendingError(); err != nil {
+		out = append(out, Fault{Code: faultJump, Message: wire.AsError(err).Message})
+	}
 	if !c.inConfiguration() {
 		out = append(out, Fault{Code: faultJoined, Message: "this node is not in its cluster's configuration"})
 	}

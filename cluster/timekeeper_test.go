@@ -28,7 +28,7 @@ func TestJumpIsAtMostItsOutage(t *testing.T) {
 			agreed, _ := findAgreement(read, 2)
 			first := s.WallClock() == nil
 			before := s.JumpedUS()
-			for _, c := range planSyncTime(s.WallClock(), agreed, true) {
+			for _, c := range planSyncTime(s.WallClock(), clockReport{wallOffset: agreed, several: true}) {
 				apply(&wire.Command{Kind: &wire.Command_SyncTime{SyncTime: c}})
 			}
 			jump := int64(s.JumpedUS() - before)

@@ -156,7 +156,7 @@ groups:
       - alert: BatonTimeJumpWaits
         expr: max(baton_time_jump_seconds{state="pending"}) > 0
         for: 1m
-        annotations: { summary: "After an outage log time is {{ $value | humanizeDuration }} behind, so alarms are late: check the clocks, then run baton time-jump confirm." }
+        annotations: { summary: "After an outage of {{ $value | humanizeDuration }}, the cluster serves nothing until you decide: check the clocks, then run baton time-jump confirm." }
       - alert: BatonBackupIsBehind # whatever the cause, also if an upload hangs
         expr: max by (job, cell) (baton_backup_unarchived_age_seconds) > 60
         for: 4m

@@ -130,6 +130,9 @@ type Config struct {
 	// keeps the memory near what is in use. It has no effect if the environment sets GOGC or GOMEMLIMIT,
 	// or the program has called debug.SetGCPercent or debug.SetMemoryLimit. Package cli sets it.
 	TuneGC bool
+	// TrustClocks makes log time jump by whatever time the clocks show to have passed. Otherwise a cluster that seems to have
+	// been down for very long waits for `baton time-jump`. It is always set for an embedded node.
+	TrustClocks bool
 	// ConfirmedReads makes this node confirm every query with a majority of the
 	// voters, instead of answering under its lease. Leases assume that clock
 	// drift is bounded and that the boot-time clock never stops. Set it on every

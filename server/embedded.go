@@ -47,6 +47,7 @@ func embed(c *Config) (e *embedding, err error) {
 	c.Name, c.Profile, c.Expect = cmp.Or(c.Name, "n1"), cmp.Or(c.Profile, "local"), cmp.Or(c.Expect, 1)
 	c.UserAddr, c.MgmtAddr = cmp.Or(c.UserAddr, loopback), cmp.Or(c.MgmtAddr, loopback)
 	c.PKI = filepath.Join(c.Data, "pki")
+	c.TrustClocks = true // it has no operator
 	return e, nil
 }
 

@@ -18,7 +18,7 @@ import (
 //   - The step is confirmed. The backup's clock then follows, and the doubt stays on record. After a step back, it
 //     follows by standing still until the voters' clocks have caught up.
 //
-// A step is confirmed by an operator, by lasting for wire.ClockStepConfirmedAfter, or by being an outage. A step of more
+// A step is confirmed by an operator, by lasting for wire.ClockStepConfirmedAfter, or by being an outage. A step back of more
 // than wire.TimeJumpMax is never confirmed by lasting.
 //
 // Simply following the clocks, without ever going back, would make a fault of ten seconds cost an hour of moments.

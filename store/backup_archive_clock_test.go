@@ -108,15 +108,15 @@ func TestArchiveTimeOnlyGrows(t *testing.T) {
 func TestArchiveTimeWaitsForALongJump(t *testing.T) {
 	h := newArchiveHarness(t)
 	began := h.timeUS()
-	h.step(100*hourUS, true)
+	h.step(1000*hourUS, true)
 	h.wait(time.Hour)
 	if got := h.timeUS() - began; got != hourUS {
 		t.Errorf("while the jump waits, the time has grown by %d", got)
 	}
-	confirm := h.syncCmd(100 * hourUS)
+	confirm := h.syncCmd(1000 * hourUS)
 	confirm.GetSyncTime().Decision = wire.JumpDecision_JUMP_DECISION_CONFIRM
 	h.ok(confirm)
-	if got := h.timeUS() - began; got != 101*hourUS {
+	if got := h.timeUS() - began; got != 1001*hourUS {
 		t.Errorf("after the confirmation, the time has grown by %d", got)
 	}
 }

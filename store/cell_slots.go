@@ -85,8 +85,6 @@ func applyExpectSlots(tx *state.Tx, c *wire.ExpectSlots, res *wire.Result) {
 	switch h, own := c.GetHandoff(), cells.Own(); {
 	case own == nil || !state.IsValidHandoff(h) || h.GetTarget() != own.GetId():
 		res.Code = wire.Code_BAD_REQUEST
-	case tx.WallClock().GetPendingUs() > 0: // the jump would make the times of imported sessions early (C6)
-		res.Code = wire.Code_CHANGE_MISMATCH
 	case isSameHandoff(own.GetIncoming(), h) && !cells.HasRevocationsOfRoster(): // the source exports no more meanwhile (P7)
 		res.Code = wire.Code_RETRY
 	case isSameHandoff(own.GetIncoming(), h):

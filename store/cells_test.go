@@ -337,9 +337,6 @@ func TestExpectSlotsRefusals(t *testing.T) {
 	refuse(wire.Code_UPGRADE_NOT_FINAL, &wire.ExpectSlots{Handoff: h, FeatureLevel: wire.FeatureLevel + 1})
 	refuse(wire.Code_BUDGET_EXCEEDED, &wire.ExpectSlots{Handoff: h, DiskBytes: wire.DiskBudgetDefault + 1})
 	w.mustApply(c, &wire.ExpectSlots{Handoff: h})
-	offset := c.s.WallClock().GetOffsetUs()
-	w.mustApply(c, &wire.SyncTime{ReplacesUs: offset, OffsetUs: offset + 2*wire.TimeJumpMax.Microseconds(), Several: true})
-	refuse(wire.Code_CHANGE_MISMATCH, &wire.ExpectSlots{Handoff: h})
 }
 
 // A cell whose id has the remainder of a listed cell would give out the same first epochs (C5).

@@ -338,7 +338,7 @@ func (g *generator) command() *wire.Command {
 			),
 			Several:  !g.rarely("one clock"),
 			SinceUs:  g.time - min(g.time, g.number("since", 2)*second),
-			OffsetUs: offset + rapid.SampledFrom([]int64{5e6, 40e6, 3600e6, 25 * 3600e6, 3e5, -5e6}).Draw(g.t, "gap"),
+			OffsetUs: offset + rapid.SampledFrom([]int64{5e6, 40e6, 3600e6, 25 * 3600e6, 800 * 3600e6, 3e5, -5e6}).Draw(g.t, "gap"),
 			Decision: wire.JumpDecision(max(g.number("decision", 5), 3) - 3),
 		}}}
 	case "level":

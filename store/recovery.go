@@ -36,7 +36,7 @@ type Recovery struct {
 	// for the generation that NextKeyringGeneration returns. Nonce is a random id of that generation.
 	Root, Nonce []byte
 	// WallUS is the time of the recovery in Unix microseconds, and By names who has requested it. Both are recorded for
-	// operators.
+	// operators. The jump of log time up to WallUS needs no further confirmation.
 	WallUS int64
 	By     string
 	// RedisBudget and DiskBudget are the new cluster's limits on the bytes of the Redis keys, and of all data. 0
@@ -93,6 +93,10 @@ func (s *Store) RecoverAsNewCluster(b Recovery) error {
 		row.RedisBudget = cmp.Or(b.RedisBudget, row.RedisBudget)
 		row.DiskBudget = cmp.Or(b.DiskBudget, row.DiskBudget)
 		row.VoterConfig, row.Voters, row.AssignAfterUs = b.Index, []string{b.Voter}, state.SaturatingAdd(tx.TimeUS(), leaseWaitUS)
+		if clock := row.WallClock; clock != nil {
+			clock.PendingUs, clock.PendingSinceUs = 0, 0
+			clock.ConfirmedUs = uint64(max(b.WallUS-int64(tx.EntryTimeUS())-clock.OffsetUs, 0))
+		}
 		if b.PredatesLockOut && slices.ContainsFunc(row.Access.GetRules(), func(r *wire.AccessRule) bool { return r.GetMaker() != "" }) {
 			row.Access = nil // all, because keys without their audience would admit more
 		}

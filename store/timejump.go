@@ -69,9 +69,8 @@ func entryTimeAt(clock *wire.WallClock, logTimeUS uint64) uint64 {
 }
 
 // syncClock records in clock the wall-clock time that the SyncTime c reports, and returns by how many microseconds log
-// time must jump ahead to make up for an outage, or 0. nowUS is the present log time. A jump that is very long, or that
-// only one clock reports where several did before, is only recorded as pending until an operator confirms or dismisses
-// it.
+// time must jump ahead to make up for an outage, or 0. nowUS is the present log time. A jump that is very long is only
+// recorded as pending until an operator confirms or dismisses it.
 func syncClock(clock *wire.WallClock, c *wire.SyncTime, nowUS uint64) (jumpUS uint64) {
 	gap := c.GetOffsetUs() - clock.OffsetUs
 	outage := gap >= wire.TimeJumpMin.Microseconds()
@@ -79,19 +78,12 @@ func syncClock(clock *wire.WallClock, c *wire.SyncTime, nowUS uint64) (jumpUS ui
 		clock.PendingSinceUs = min(c.GetSinceUs(), nowUS)
 	}
 	since := clock.PendingSinceUs
-	if c.GetDecision() == wire.JumpDecision_JUMP_DECISION_UNSPECIFIED {
-		// A single clock must not lower the offset either: the next correct report would then jump.
-		doubtful := clock.Several && !c.GetSeveral()
-		if outage && (doubtful || gap > wire.TimeJumpMax.Microseconds()) {
-			clock.PendingUs = uint64(gap)
-			return 0
-		}
-		if doubtful {
-			clock.PendingUs, clock.PendingSinceUs = 0, 0
-			return 0
-		}
+	if c.GetDecision() == wire.JumpDecision_JUMP_DECISION_UNSPECIFIED && gap > clock.JumpLimitUS(c.GetSeveral()) {
+		clock.PendingUs = uint64(gap)
+		return 0
 	}
-	clock.OffsetUs, clock.Several, clock.PendingUs, clock.PendingSinceUs = c.GetOffsetUs(), c.GetSeveral(), 0, 0
+	clock.OffsetUs, clock.Several = c.GetOffsetUs(), c.GetSeveral()
+	clock.PendingUs, clock.PendingSinceUs, clock.ConfirmedUs = 0, 0, 0
 	if !outage {
 		return 0
 	}

@@ -76,10 +76,32 @@ func TestJumpKeepsTheWaitForFormerLeases(t *testing.T) {
 	h.refuse(wire.Code_RETRY, h.assignCmd("s", "w1"))
 }
 
-func TestDoubtfulJumpIsPending(t *testing.T) {
+func TestRecoveryConfirmsTheTimeUntilThen(t *testing.T) {
+	const day = 24 * 3600 * second
+	for startsAfter, isPending := range map[uint64]bool{day / 2: false, 2 * day: true} {
+		h := newHarness(t).synced()
+		restore := recovery(h.s, 0)
+		restore.WallUS = int64(h.s.EntryTimeUS()) + h.s.ClocksOffsetUS() + int64(365*day)
+		if err := h.s.RecoverAsNewCluster(restore); err != nil {
+			t.Fatal(err)
+		}
+		h.index = h.s.Index()
+		jump := h.syncCmd(365*day + startsAfter)
+		jump.GetSyncTime().Several = false
+		h.ok(jump)
+		if clock := h.s.WallClock(); (clock.GetPendingUs() > 0) != isPending || (clock.GetConfirmedUs() > 0) != isPending {
+			t.Errorf("a start %d µs after the recovery: %v", startsAfter, clock)
+		}
+	}
+}
+
+func TestLongJumpIsPending(t *testing.T) {
 	for name, change := range map[string]func(*wire.SyncTime){
-		"long":      func(c *wire.SyncTime) { c.OffsetUs += wire.TimeJumpMax.Microseconds() },
-		"one clock": func(c *wire.SyncTime) { c.Several = false },
+		"several clocks": func(c *wire.SyncTime) { c.OffsetUs += wire.AgreedTimeJumpMax.Microseconds() },
+		"one clock": func(c *wire.SyncTime) {
+			c.OffsetUs += wire.TimeJumpMax.Microseconds()
+			c.Several = false
+		},
 	} {
 		h := newHarness(t).synced()
 		jump, before := h.syncCmd(10*second), h.s.TimeUS()

@@ -36,10 +36,8 @@ func (w *twin) syncTime(c *wire.SyncTime) *wire.Result {
 		since = clock.PendingSinceUs
 	}
 	clock.PendingUs, clock.PendingSinceUs = 0, 0
-	if c.Decision == 0 && (clock.Several && !c.Several || gap > 24*3600*second) {
-		if gap >= second {
-			clock.PendingUs, clock.PendingSinceUs = gap, since
-		}
+	if c.Decision == 0 && gap > map[bool]uint64{false: 1, true: 30}[c.Several]*24*3600*second {
+		clock.PendingUs, clock.PendingSinceUs = gap, since
 		return code(wire.Code_OK)
 	}
 	clock.OffsetUs, clock.Several = c.OffsetUs, c.Several

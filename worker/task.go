@@ -330,10 +330,5 @@ func (a *activation) causeOf(task *wire.TimerID) uint64 {
 	return 0
 }
 
-func (w *Worker) awaitsJumpAfterRestore() (awaits bool) {
-	w.cfg.View(func(st *state.Reader) { awaits = st.AwaitsJumpAfterRestore() })
-	return awaits
-}
-
 // logIndexOf returns the index of the log entry that holds the command with the result res.
 func logIndexOf(res *wire.Result) uint64 { return res.GetPosition() >> state.PositionBits }

@@ -242,7 +242,6 @@ func New(cfg Config) *Worker {
 		progress:   progress{limit: cfg.StallAfter, checkedAt: cfg.Clock.Now()},
 		stallBegan: newBroadcast(),
 	}
-	w.app.AwaitsJumpAfterRestore = w.awaitsJumpAfterRestore
 	w.app.HasHadType = w.hasHadType
 	w.ctx, w.cancel = context.WithCancel(context.Background())
 	w.renewals.w = w

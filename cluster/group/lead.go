@@ -161,6 +161,9 @@ func (g *Group) WhileLeader(fn func(ctx context.Context)) {
 	}
 }
 
+// Context returns a context that ends with the leadership.
+func (r *Term) Context() context.Context { return r.ctx }
+
 // LogTimeUS returns the log time, in microseconds, that the leader would stamp on an entry now.
 func (r *Term) LogTimeUS(clock env.Clock) uint64 {
 	return r.baseUS + uint64(max(clock.Now()-r.start, 0).Microseconds())

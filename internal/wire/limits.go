@@ -276,7 +276,19 @@ const (
 	TimeJumpMin = time.Second
 	// TimeJumpMax is the longest jump of log time that needs no operator's confirmation.
 	TimeJumpMax = 24 * time.Hour
+	// AgreedTimeJumpMax replaces TimeJumpMax after an outage, if the clocks of a majority of several voters agree.
+	AgreedTimeJumpMax = 30 * 24 * time.Hour
 )
+
+// JumpLimitUS returns the longest jump of log time after an outage that needs no operator, in microseconds. several says that
+// more than one clock agrees.
+func (c *WallClock) JumpLimitUS(several bool) int64 {
+	limit := TimeJumpMax
+	if several {
+		limit = AgreedTimeJumpMax
+	}
+	return limit.Microseconds() + int64(c.GetConfirmedUs())
+}
 
 // Limits of the push history.
 const (

@@ -8792,8 +8792,8 @@ func (x *Tick) ProtoReflect() protoreflect.Message {
 // more, the cluster was down, and log time jumps by that gap (S12). A smaller or negative gap only
 // changes the recorded offset.
 //
-// A jump above TimeJumpMax, or above AgreedTimeJumpMax with several clocks, is only
-// recorded as pending until a command has a decision. The leader accepts no proposals meanwhile.
+// A jump above WallClock.JumpLimitUS is only recorded as pending until a command has a decision.
+// The leader accepts no proposals meanwhile.
 type SyncTime struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	ReplacesUs    int64                  `protobuf:"varint,1,opt,name=replaces_us,json=replacesUs,proto3" json:"replaces_us,omitempty"` // refused with CHANGE_MISMATCH unless it is WallClock.offset_us
@@ -13261,6 +13261,7 @@ type WallClock struct {
 	PendingSinceUs uint64                 `protobuf:"varint,5,opt,name=pending_since_us,json=pendingSinceUs,proto3" json:"pending_since_us,omitempty"` // SyncTime.since_us of the pending jump
 	Jumps          []*TimeJump            `protobuf:"bytes,6,rep,name=jumps,proto3" json:"jumps,omitempty"`                                            // the last jumps, oldest first
 	RestoredUs     uint64                 `protobuf:"varint,7,opt,name=restored_us,json=restoredUs,proto3" json:"restored_us,omitempty"`               // for the next jump; see TimeJump
+	ConfirmedUs    uint64                 `protobuf:"varint,8,opt,name=confirmed_us,json=confirmedUs,proto3" json:"confirmed_us,omitempty"`            // the part of the next jump that a restore or a recovery has confirmed
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -13335,6 +13336,13 @@ func (x *WallClock) GetJumps() []*TimeJump {
 func (x *WallClock) GetRestoredUs() uint64 {
 	if x != nil {
 		return x.RestoredUs
+	}
+	return 0
+}
+
+func (x *WallClock) GetConfirmedUs() uint64 {
+	if x != nil {
+		return x.ConfirmedUs
 	}
 	return 0
 }
@@ -19673,7 +19681,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x0eitem_bytes_max\x18\xdc\x01 \x01(\x04R\fitemBytesMax\x12'\n" +
 	"\x0ferase_within_us\x18\xdd\x01 \x01(\x04R\reraseWithinUs\x12.\n" +
 	"\x06tuning\x18\xde\x01 \x01(\v2\x15.baton.wire.v1.TuningR\x06tuning\x123\n" +
-	"\x06access\x18\xdf\x01 \x01(\v2\x1a.baton.wire.v1.AccessRulesR\x06access\"\xf8\x01\n" +
+	"\x06access\x18\xdf\x01 \x01(\v2\x1a.baton.wire.v1.AccessRulesR\x06access\"\x9b\x02\n" +
 	"\tWallClock\x12\x1b\n" +
 	"\toffset_us\x18\x01 \x01(\x03R\boffsetUs\x12\x18\n" +
 	"\aseveral\x18\x02 \x01(\bR\aseveral\x12\x1b\n" +
@@ -19683,7 +19691,8 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x10pending_since_us\x18\x05 \x01(\x04R\x0ependingSinceUs\x12-\n" +
 	"\x05jumps\x18\x06 \x03(\v2\x17.baton.wire.v1.TimeJumpR\x05jumps\x12\x1f\n" +
 	"\vrestored_us\x18\a \x01(\x04R\n" +
-	"restoredUs\"t\n" +
+	"restoredUs\x12!\n" +
+	"\fconfirmed_us\x18\b \x01(\x04R\vconfirmedUs\"t\n" +
 	"\bTimeJump\x12\x19\n" +
 	"\bsince_us\x18\x01 \x01(\x04R\asinceUs\x12\x17\n" +
 	"\afrom_us\x18\x02 \x01(\x04R\x06fromUs\x12\x13\n" +

@@ -2120,6 +2120,7 @@ func (x *MoveIdleResp) GetBatchable() []string {
 // WallClockReq reads a voter's wall clock.
 type WallClockReq struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
+	Serves        bool                   `protobuf:"varint,1,opt,name=serves,proto3" json:"serves,omitempty"` // the sender leads, and accepts proposals
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2149,9 +2150,17 @@ func (x *WallClockReq) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
+func (x *WallClockReq) GetServes() bool {
+	if x != nil {
+		return x.Serves
+	}
+	return false
+}
+
 type WallClockResp struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	UnixUs        int64                  `protobuf:"varint,1,opt,name=unix_us,json=unixUs,proto3" json:"unix_us,omitempty"`
+	WasServed     bool                   `protobuf:"varint,2,opt,name=was_served,json=wasServed,proto3" json:"was_served,omitempty"` // a leader has lately sent the voter a request with serves, so the cell was not down
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2186,6 +2195,13 @@ func (x *WallClockResp) GetUnixUs() int64 {
 		return x.UnixUs
 	}
 	return 0
+}
+
+func (x *WallClockResp) GetWasServed() bool {
+	if x != nil {
+		return x.WasServed
+	}
+	return false
 }
 
 // AssignReq requests that the leader assign an ownerless session.
@@ -3525,6 +3541,7 @@ type WhereResp struct {
 	Known         bool                   `protobuf:"varint,4,opt,name=known,proto3" json:"known,omitempty"`
 	Addr          string                 `protobuf:"bytes,5,opt,name=addr,proto3" json:"addr,omitempty"`                       // management address
 	GivenUp       uint64                 `protobuf:"varint,6,opt,name=given_up,json=givenUp,proto3" json:"given_up,omitempty"` // with self: the last incarnation that this process has ended itself, or 0
+	Registering   bool                   `protobuf:"varint,7,opt,name=registering,proto3" json:"registering,omitempty"`        // with self: the log may have an incarnation of this process that the process does not know yet
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3594,6 +3611,13 @@ func (x *WhereResp) GetGivenUp() uint64 {
 		return x.GivenUp
 	}
 	return 0
+}
+
+func (x *WhereResp) GetRegistering() bool {
+	if x != nil {
+		return x.Registering
+	}
+	return false
 }
 
 // SucceedReq requests that the leader fence a worker's former incarnation. A restarted
@@ -4999,10 +5023,13 @@ const file_wire_peer_proto_rawDesc = "" +
 	"check_only\x18\x02 \x01(\bR\tcheckOnly\"G\n" +
 	"\fMoveIdleResp\x12\x19\n" +
 	"\bnot_idle\x18\x01 \x03(\tR\anotIdle\x12\x1c\n" +
-	"\tbatchable\x18P \x03(\tR\tbatchable\"\x0e\n" +
-	"\fWallClockReq\"(\n" +
+	"\tbatchable\x18P \x03(\tR\tbatchable\"&\n" +
+	"\fWallClockReq\x12\x16\n" +
+	"\x06serves\x18\x01 \x01(\bR\x06serves\"G\n" +
 	"\rWallClockResp\x12\x17\n" +
-	"\aunix_us\x18\x01 \x01(\x03R\x06unixUs\"%\n" +
+	"\aunix_us\x18\x01 \x01(\x03R\x06unixUs\x12\x1d\n" +
+	"\n" +
+	"was_served\x18\x02 \x01(\bR\twasServed\"%\n" +
 	"\tAssignReq\x12\x18\n" +
 	"\asession\x18\x01 \x01(\tR\asession\"\xc0\x01\n" +
 	"\tLocateReq\x12\x18\n" +
@@ -5116,14 +5143,15 @@ const file_wire_peer_proto_rawDesc = "" +
 	"\x05quiet\x18\x03 \x01(\bR\x05quiet\"4\n" +
 	"\bWhereReq\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x14\n" +
-	"\x05asker\x18\x02 \x01(\fR\x05asker\"\x9c\x01\n" +
+	"\x05asker\x18\x02 \x01(\fR\x05asker\"\xbe\x01\n" +
 	"\tWhereResp\x12\x12\n" +
 	"\x04self\x18\x01 \x01(\bR\x04self\x12 \n" +
 	"\vincarnation\x18\x02 \x01(\x04R\vincarnation\x12\x14\n" +
 	"\x05alive\x18\x03 \x01(\bR\x05alive\x12\x14\n" +
 	"\x05known\x18\x04 \x01(\bR\x05known\x12\x12\n" +
 	"\x04addr\x18\x05 \x01(\tR\x04addr\x12\x19\n" +
-	"\bgiven_up\x18\x06 \x01(\x04R\agivenUp\"Z\n" +
+	"\bgiven_up\x18\x06 \x01(\x04R\agivenUp\x12 \n" +
+	"\vregistering\x18\a \x01(\bR\vregistering\"Z\n" +
 	"\n" +
 	"SucceedReq\x12\x16\n" +
 	"\x06worker\x18\x01 \x01(\tR\x06worker\x12 \n" +

@@ -81,7 +81,7 @@ func (tx *Tx) StageRestorePage(v *Restore, page *wire.RestorePage) {
 		tx.ChangeKey(&v.Draft, c)
 	}
 	for _, c := range page.GetTimers() {
-		tx.ReplaceTimer(&v.Draft, c.GetId(), tx.markRestoredWait(TimerAfter(c, nil, tx.TimeUS(), tx.Position())))
+		tx.ReplaceTimer(&v.Draft, c.GetId(), TimerAfter(c, nil, tx.TimeUS(), tx.Position()))
 	}
 	if c := page.GetCollection(); c != nil {
 		tx.ChangeCollection(&v.Draft, c)

@@ -11,20 +11,7 @@ import (
 // The first jump of log time after a restore does not count for the waits of the restored state, just as it does not
 // count for TTLs; see ExpiryOf. The jump cannot rewrite millions of timers in one entry (S6). So the restore marks each
 // wait, and the deadline is corrected later: by the session's owner when the former deadline has come, by a handoff, or
-// by the next restore. A wait that begins, or is restored with its session, between the restore and the jump is marked too.
-
-// AwaitsJumpAfterRestore reports whether the cluster was restored, and its log time has not jumped since.
-func (r *Reader) AwaitsJumpAfterRestore() bool { return r.WallClock().GetRestoredUs() != 0 }
-
-// markRestoredWait returns the timer of a session that is being restored, with the mark if it needs that.
-func (r *Reader) markRestoredWait(t *wire.Timer) *wire.Timer {
-	if !t.IsInWait() || !r.AwaitsJumpAfterRestore() {
-		return t
-	}
-	t = proto.CloneOf(t)
-	t.State.SpansRestore = true
-	return t
-}
+// by the next restore.
 
 // CorrectWait returns a copy of a marked timer whose deadline includes the jump after the restore, and which has no
 // mark. It returns t itself if t has no mark, or if log time has not jumped since the restore.

@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"strings"
 	"testing"
 	"time"
 
@@ -86,32 +87,110 @@ func TestOneWrongClockExpiresNothing(t *testing.T) {
 	})
 }
 
-// TestLongJumpNeedsConfirmation: all clocks step ahead by two days. The confirmed jump runs the
-// alarm of a session that is active.
-func TestLongJumpNeedsConfirmation(t *testing.T) {
+const day = 24 * time.Hour
+
+// stepClocks moves the wall clocks of all machines.
+func (s *stage) stepClocks(d time.Duration) {
+	for _, m := range s.machines {
+		m.clock.steps.wall.Add(int64(d))
+	}
+}
+
+// TestTimeIsSettledBeforeServing: after each outage, what had an hour left has ended, and what begins then has its whole time.
+func TestTimeIsSettledBeforeServing(t *testing.T) {
+	for name, c := range map[string]struct {
+		outage   time.Duration
+		errors   [3]time.Duration // of the clocks afterwards
+		decision *admin.TimeJumpDecision
+	}{
+		"two hours":             {outage: 2 * time.Hour},
+		"four days":             {outage: 4 * day},
+		"one clock ahead":       {outage: 4 * day, errors: [3]time.Duration{100 * day}},
+		"one clock has stopped": {outage: 4 * day, errors: [3]time.Duration{-4 * day}},
+		"all clocks disagree":   {outage: 2 * time.Hour, errors: [3]time.Duration{-time.Hour, 0, time.Hour}},
+		"confirmed":             {outage: 300 * day, decision: &admin.TimeJumpDecision{}},
+		"dismissed":             {outage: 40 * day, decision: &admin.TimeJumpDecision{Dismiss: true}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			scene(t, func(s *stage) {
+				s.setClocksRight()
+				s.leave("old", time.Hour)
+				time.Sleep(10 * time.Second)
+				for _, m := range s.machines {
+					m.stop(false)
+				}
+				for i, m := range s.machines {
+					m.clock.steps.wall.Add(int64(c.outage + c.errors[i]))
+					m.boot()
+				}
+				want := c.outage
+				if c.decision != nil {
+					s.decideJump(*c.decision)
+					if c.decision.Dismiss {
+						want = 0
+					}
+				}
+				s.healthy()
+				if exists := s.exists("old"); exists != (want == 0) {
+					s.t.Errorf("the old session exists: %v", exists)
+				}
+				s.leave("new", 10*time.Minute)
+				for i, m := range s.machines {
+					m.clock.steps.wall.Add(-int64(c.errors[i]))
+				}
+				time.Sleep(20 * time.Second)
+				jumped := time.Duration(s.status().TimeJump.TotalUS) * time.Microsecond
+				if (jumped-want).Abs() > time.Minute || !s.exists("new") {
+					s.t.Errorf("log time has jumped by %v, want %v; the new session exists: %v", jumped, want, s.exists("new"))
+				}
+			})
+		})
+	}
+}
+
+// decideJump checks that no node serves, and that each names the command. Then it makes the decision.
+func (s *stage) decideJump(d admin.TimeJumpDecision) {
+	time.Sleep(2 * time.Minute)
+	for _, m := range s.machines {
+		operator := s.adminOf(m)
+		_, err := operator.Status(s.c.within(patience))
+		if err == nil || !strings.Contains(err.Error(), "baton time-jump confirm") {
+			s.t.Fatalf("the status of %s: %v", m.name, err)
+		}
+		rig.Must(s.t, operator.Close())
+	}
+	_, err := s.admin.DecideTimeJump(s.c.within(patience), d)
+	rig.Must(s.t, err)
+}
+
+// TestSteppingClocksNeverStopTheCluster: all clocks step far ahead, with and without an election right afterwards.
+func TestSteppingClocksNeverStopTheCluster(t *testing.T) {
 	scene(t, func(s *stage) {
 		s.setClocksRight()
 		s.leave("s", time.Hour)
+		s.stepClocks(40 * day)
+		time.Sleep(10 * time.Second)
+		s.stepClocks(40 * day)
+		leader := s.leader()
+		leader.stop(true)
+		leader.boot()
+		s.healthy()
+		if j := s.status().TimeJump; j != (admin.TimeJump{}) || !s.exists("s") {
+			t.Errorf("%+v; the session exists: %v", j, s.exists("s"))
+		}
+	})
+}
+
+// TestJumpRunsTheAlarmOfAnActiveSession: all machines are twice paused for almost a day.
+func TestJumpRunsTheAlarmOfAnActiveSession(t *testing.T) {
+	scene(t, func(s *stage) {
+		s.setClocksRight()
 		active := s.openAt("active", s.followers()[0], time.Hour)
 		_, err := active.Call(s.c.within(patience), "tomorrow", nil)
 		rig.Must(t, err)
-		time.Sleep(10 * time.Second) // a TTL that began after the leader's last check would begin again
-		for _, m := range s.machines {
-			m.clock.steps.wall.Add(int64(48 * time.Hour))
-		}
-		time.Sleep(10 * time.Second)
-		pending := s.status().TimeJump.PendingUS
-		if pending == 0 || !s.exists("s") {
-			t.Fatalf("%d µs are pending; the session exists: %v", pending, s.exists("s"))
-		}
-		if _, err := s.admin.DecideTimeJump(s.c.within(patience), admin.TimeJumpDecision{PendingUS: 1}); err == nil {
-			t.Error("another jump was confirmed")
-		}
-		_, err = s.admin.DecideTimeJump(s.c.within(patience), admin.TimeJumpDecision{PendingUS: pending})
-		rig.Must(t, err)
-		time.Sleep(time.Second)
-		if s.exists("s") {
-			t.Error("a session has outlived the jump")
+		for range 2 {
+			s.stepClocks(20 * time.Hour)
+			time.Sleep(10 * time.Second)
 		}
 		if left, err := active.Query(s.c.within(patience), "alarms", nil); err != nil || len(left.Payload) > 0 {
 			t.Errorf("alarms that have not run: %q, %v", left.Payload, err)

@@ -153,8 +153,7 @@ func TestWaitsKeepTheirTimeAfterRestoreOfCluster(t *testing.T) {
 	})
 }
 
-// TestWaitsOutlastTheJumpAfterARestore: log time jumps only when a second voter has joined. A wait that begins before
-// that has its whole time.
+// TestWaitsOutlastTheJumpAfterARestore: a wait that begins while the restored node is alone has its whole time.
 func TestWaitsOutlastTheJumpAfterARestore(t *testing.T) {
 	const timeout, inaccuracy = time.Minute, 10 * time.Second
 	workflowScene(t, func(s *stage) {

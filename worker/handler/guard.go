@@ -13,14 +13,8 @@ type Guard struct {
 	Application
 	Tasks TaskRunner // nil if the node runs no tasks
 	Log   *slog.Logger
-	// AwaitsJumpAfterRestore, if it is not nil, reports whether log time has yet to jump over the outage of a restore.
-	AwaitsJumpAfterRestore func() bool
 	// HasHadType, if it is not nil, is that of state.Reader.
 	HasHadType func(session string) bool
-}
-
-func (g *Guard) awaitsJumpAfterRestore() bool {
-	return g.AwaitsJumpAfterRestore != nil && g.AwaitsJumpAfterRestore()
 }
 
 // RecoverPanic, when deferred, logs a panic of the named handler or hook and stores it in err.

@@ -143,7 +143,7 @@ func (j journal) beginWait(steps *wire.StepReport, next *wire.TimerChange) error
 		return nil
 	}
 	next.State.Waiting = steps.GetWait()
-	next.State.SpansRestore = j.tx.over.guard.awaitsJumpAfterRestore()
+	next.State.SpansRestore = false // the mark was for an earlier wait
 	return err
 }
 

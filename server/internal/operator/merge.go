@@ -156,7 +156,7 @@ func (a allCells) status(ctx context.Context, req struct{}) (admin.Status, error
 		} else if !st.Healthy || !cell.Reachable {
 			st.Healthy, st.NodesHealthy, cell.Trouble = false, st.NodesHealthy && cell.Reachable, st.WhyUnhealthy(0)
 		}
-		cell.PendingJumpUS, cell.DiskBudget, cell.CallsPerSecond = st.TimeJump.PendingUS, st.DiskBudget, st.CallsPerSecond
+		cell.DiskBudget, cell.CallsPerSecond = st.DiskBudget, st.CallsPerSecond
 		addCellStatus(&out, st)
 	}
 	return out, nil

@@ -33,7 +33,7 @@ func (o *Operator) addRoutes() {
 	addRoute(o, admin.MethodLimits, o.getLimits)
 	addFirstCellRoute(o, admin.MethodSetLimits, whenServing(o, o.setLimits))
 	addUpgradeRoutes(o)
-	addClusterRoute(o, admin.MethodDecideTimeJump, o.decideTimeJump, requireCell(o, admin.MethodDecideTimeJump))
+	o.addTimeJumpRoute()
 	debug := methodOf(admin.MethodDebug)
 	o.addLocalRoute(debug, jsonRoute(debug.request, untyped(o.debug)))
 	o.addLocalRoute(methodOf(admin.MethodBackup), o.serveBackup)
@@ -287,7 +287,7 @@ func (o *Operator) whenCaughtUp(fn anyHandler) anyHandler {
 	}
 }
 
-// debug is the only method that a node serves before it has caught up, because it explains a start that hangs.
+// debug is served before the node has caught up, because it explains a start that hangs.
 func (o *Operator) debug(ctx context.Context, req struct{}) (admin.Debug, error) {
 	if err := o.cfg.Trust.CheckWithPeers(ctx, trust.CallerOf(ctx)); err != nil {
 		return admin.Debug{}, err

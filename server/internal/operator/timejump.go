@@ -12,28 +12,37 @@ func timeJumpOf(st *state.Reader) admin.TimeJump {
 	return admin.TimeJump{PendingUS: st.WallClock().GetPendingUs(), TotalUS: st.JumpedUS()}
 }
 
-func (o *Operator) decideTimeJump(ctx context.Context, d admin.TimeJumpDecision) (out admin.TimeJump, err error) {
-	var recorded *wire.WallClock
-	var voters []string
-	o.cfg.State.View(func(st *state.Reader) {
-		recorded = st.WallClock()
-		_, voters = st.Voters()
-	})
-	if d.PendingUS == 0 || d.PendingUS != recorded.GetPendingUs() {
-		return out, wire.Errorf(wire.Code_NO_SUCH_JUMP, "no jump of log time of this length is pending; see the cluster's status")
+// addTimeJumpRoute adds a route that works while nodes are starting, because a pending jump keeps them from finishing that.
+func (o *Operator) addTimeJumpRoute() {
+	m, decide := methodOf(admin.MethodDecideTimeJump), untyped(o.decideTimeJump)
+	o.serveForwarded(m, decide)
+	o.addLocalRoute(m, jsonRoute(m.request, decide))
+}
+
+// decideTimeJump takes a decision to the elected leader of the request's cell, which accepts no other request meanwhile.
+func (o *Operator) decideTimeJump(ctx context.Context, d admin.TimeJumpDecision) (out admin.TimeJump, _ error) {
+	cell, err := o.cells.findID(namedCell(ctx))
+	if err != nil {
+		return out, err
 	}
-	c := &wire.SyncTime{
-		ReplacesUs: recorded.GetOffsetUs(), OffsetUs: recorded.GetOffsetUs() + int64(d.PendingUS), Several: len(voters) > 1,
-		Decision: wire.JumpDecision_JUMP_DECISION_CONFIRM,
+	ctx, cancel := context.WithTimeout(ctx, 3*leaderWait)
+	defer cancel()
+	switch leader, addr := o.cfg.Group.Leader(); {
+	case cell != o.cells.id():
+		if addr, _, err = o.cfg.Cells.Health().FindNode(ctx, cell); err != nil {
+			return out, err
+		}
+		return forward(ctx, o.cfg.Roster.Peers, addr, admin.MethodDecideTimeJump, d)
+	case leader == "":
+		return out, errNoLeader
+	case leader != o.cfg.ID:
+		return forward(ctx, o.cfg.Roster.Peers, addr, admin.MethodDecideTimeJump, d)
 	}
+	decision := wire.JumpDecision_JUMP_DECISION_CONFIRM
 	if d.Dismiss {
-		c.Decision = wire.JumpDecision_JUMP_DECISION_DISMISS
+		decision = wire.JumpDecision_JUMP_DECISION_DISMISS
 	}
-	err = o.proposeOne(
-		ctx,
-		&wire.Command{Kind: &wire.Command_SyncTime{SyncTime: c}},
-		"the jump has been decided meanwhile; see the cluster's status",
-	)
+	err = o.cfg.Group.DecideTimeJump(ctx, decision)
 	o.cfg.State.View(func(st *state.Reader) { out = timeJumpOf(st) })
 	return out, err
 }
