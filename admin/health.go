@@ -6,24 +6,22 @@ import (
 	"strings"
 )
 
-// WhyUnhealthy describes why the cluster is not healthy, or has fewer than the expected number
-// of nodes.
-func (st *Status) WhyUnhealthy(nodes int) string {
+// WhyUnhealthy joins the results of Troubles.
+func (st *Status) WhyUnhealthy(nodes int) string { return strings.Join(st.Troubles(nodes), "; ") }
+
+// Troubles lists why the cluster is not healthy, or has fewer than the expected number of nodes. The gravest reason is first.
+func (st *Status) Troubles(nodes int) (why []string) {
 	if len(st.Cells) > 0 {
-		return st.whyCellsUnhealthy(nodes)
+		return st.troublesOfCells(nodes)
 	}
-	var why []string
 	if st.Leader == "" {
 		why = append(why, "no leader")
 	}
-	if st.VotesPending > 0 {
-		why = append(why, fmt.Sprintf("votes on their way to other nodes: %d", st.VotesPending))
+	if st.DiskBudget.IsUsedUp() {
+		why = append(why, "the disk budget is used up: close sessions, or raise it with `baton settings set disk-budget`")
 	}
-	if st.VotesMissing > 0 {
-		why = append(why, fmt.Sprintf("votes missing: %d; start as many new nodes with --join", st.VotesMissing))
-	}
-	if len(st.Nodes) < nodes {
-		why = append(why, fmt.Sprintf("%d of %d nodes", len(st.Nodes), nodes))
+	if st.RedisBudget.IsUsedUp() {
+		why = append(why, "the Redis budget is used up: delete keys, or raise it with `baton settings set redis-budget`")
 	}
 	for _, l := range st.BrokenLinks {
 		why = append(why, l.String())
@@ -51,37 +49,39 @@ func (st *Status) WhyUnhealthy(nodes int) string {
 			why = append(why, n.Name+": "+f.Message)
 		}
 	}
-	if st.DiskBudget.IsUsedUp() {
-		why = append(why, "the disk budget is used up: close sessions, or raise it with `baton settings set disk-budget`")
-	}
-	if st.RedisBudget.IsUsedUp() {
-		why = append(why, "the Redis budget is used up: delete keys, or raise it with `baton settings set redis-budget`")
-	}
 	if trouble := st.Backup.Trouble(); trouble != "" {
 		why = append(why, trouble)
 	}
-	if len(why) == 0 {
-		return "sessions without a valid owner, or replicas behind"
+	if st.VotesMissing > 0 {
+		why = append(why, fmt.Sprintf("votes missing: %d; start as many new nodes with --join", st.VotesMissing))
 	}
-	return strings.Join(why, "; ")
-}
-
-func (st *Status) whyCellsUnhealthy(nodes int) string {
-	var why []string
 	if len(st.Nodes) < nodes {
 		why = append(why, fmt.Sprintf("%d of %d nodes", len(st.Nodes), nodes))
 	}
+	if st.VotesPending > 0 {
+		why = append(why, fmt.Sprintf("votes on their way to other nodes: %d", st.VotesPending))
+	}
+	if len(why) == 0 {
+		return []string{"sessions without a valid owner, or replicas behind"}
+	}
+	return why
+}
+
+func (st *Status) troublesOfCells(nodes int) (why []string) {
 	for _, c := range st.Cells {
 		if c.Trouble != "" {
 			why = append(why, fmt.Sprintf("cell %s: %s", c.Name, c.Trouble))
 		}
 	}
-	return strings.Join(why, "; ")
+	if len(st.Nodes) < nodes {
+		why = append(why, fmt.Sprintf("%d of %d nodes", len(st.Nodes), nodes))
+	}
+	return why
 }
 
 // Fault is one reason why a running node cannot do its work. Code is one of starting, stopped,
 // disk_stalled, disk_full, snapshot_failed, no_leader, cut_off, not_committing, not_joined, no_lease, stalled,
-// certificate_expired, cell_removed, recovering, behind and, only in a Status, disk_low, no_app,
+// certificate_expired, cell_removed, recovering, behind, time_jump, no_keys and, only in a Status, disk_low, no_app,
 // overloaded, slow_link, state_too_new and upgrade_failed.
 type Fault struct {
 	Code    string `json:"code"`
@@ -90,6 +90,9 @@ type Fault struct {
 
 // FaultNoApp is the code of a node that lacks an app: other nodes have that app, or the node has sessions for it.
 const FaultNoApp = "no_app"
+
+// FaultNoKeys is the code of a node that has no key with which it could verify a login.
+const FaultNoKeys = "no_keys"
 
 // FaultOverloaded is the code of a node that has refused calls in the last ten seconds, because they would have waited too
 // long.

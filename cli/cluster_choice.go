@@ -60,44 +60,43 @@ func chooseCluster(con *console, cmd *cobra.Command, configuredData string) erro
 	cmd.SetContext(context.WithValue(cmd.Context(), clusterChoiceKey{}, choice))
 	choice.search = func() error {
 		err := useLocalNode(cmd.Context(), con, flags, configuredData)
-		if errors.As(err, new(severalClustersError)) {
+		switch choice.refusal = nil; {
+		case errors.As(err, new(severalClustersError)):
 			choice.refusal = usageError{err, cmd.CommandPath()}
-			return nil
+		case errors.Is(err, errNoNodeThere):
+			choice.refusal = err
+		default:
+			return err
 		}
-		return err
+		return nil
 	}
 	return choice.search()
 }
 
-// useLocalNode sets --pki and --addr from this machine's nodes, unless --pki is set or its default exists. It returns a
-// severalClustersError rather than guess.
+var errNoNodeThere = errors.New("no node has started there: see its log, or correct BATON_DATA, or give --addr and --pki")
+
+// useLocalNode sets --pki and --addr from this machine's nodes, unless --pki is set. Only a named data directory
+// overrides a default that exists. It returns a
+// severalClustersError or errNoNodeThere rather than guess.
 func useLocalNode(ctx context.Context, con *console, flags *pflag.FlagSet, configuredData string) error {
 	hasAddr, hasDefaultPKI := flags.Changed("addr"), isDir(defaultPKI)
 	if flags.Changed("pki") || hasAddr && hasDefaultPKI {
 		return nil
 	}
-	use := func(pki string, addrs []string) (err error) {
-		if hasDefaultPKI {
-			return nil
-		}
-		if !hasAddr && len(addrs) > 0 {
-			err = flags.Set("addr", strings.Join(addrs, ","))
-		}
-		return errors.Join(err, flags.Set("pki", pki))
-	}
-	for _, dir := range namedDataDirs(con, configuredData) {
+	if dir := namedDataDir(con, configuredData); dir != "" {
 		switch n, err := readLocalNode(dir); {
 		case err == nil:
-			return use(n.PKI, n.Addrs)
-		case errors.Is(err, fs.ErrPermission): // the command then reports that it cannot read the certificates
-			return use(filepath.Join(dir, "pki"), nil)
+			return setCluster(flags, n.PKI, n.Addrs)
+		case errors.Is(err, fs.ErrPermission), hasAddr: // the command then reports if it cannot read the certificates
+			return setCluster(flags, filepath.Join(dir, "pki"), nil)
 		}
+		return fmt.Errorf("the data directory %s: %w", dir, errNoNodeThere)
 	}
 	clusters := findLocalClusters(con)
 	if hasAddr {
 		addrs, _ := flags.GetStringSlice("addr")
 		if c := findByAddr(ctx, con, clusters, addrs); c != nil {
-			return use(c.pki(con), nil)
+			return setCluster(flags, c.pki(con), nil)
 		}
 	}
 	hasDefault := slices.ContainsFunc(clusters, func(c *localCluster) bool {
@@ -107,10 +106,18 @@ func useLocalNode(ctx context.Context, con *console, flags *pflag.FlagSet, confi
 	switch {
 	case len(clusters) > 1 && (hasDefault || !hasDefaultPKI):
 		return newSeveralClustersError(con, clusters)
-	case hasDefault:
-		return use(clusters[0].pki(con), clusters[0].addrs())
+	case hasDefault && !hasDefaultPKI:
+		return setCluster(flags, clusters[0].pki(con), clusters[0].addrs())
 	}
 	return nil
+}
+
+// setCluster sets --pki, and --addr unless the user has.
+func setCluster(flags *pflag.FlagSet, pki string, addrs []string) (err error) {
+	if !flags.Changed("addr") && len(addrs) > 0 {
+		err = flags.Set("addr", strings.Join(addrs, ","))
+	}
+	return errors.Join(err, flags.Set("pki", pki))
 }
 
 // name prints the cluster's id and addresses on standard error, once for each command.

@@ -63,6 +63,8 @@ func TestChoiceAmongLocalNodes(t *testing.T) {
 	delete(m, "BATON_ADDR")
 	m["BATON_DATA"] = other.Data
 	want("a data directory", "uses 127.0.0.1:2 "+other.PKI)
+	m["BATON_DATA"] = t.TempDir()
+	want("a data directory without a node", m["BATON_DATA"], "no node has started there")
 	delete(m, "BATON_DATA")
 	rig.Must(t, os.RemoveAll(other.Data))
 	want("a removed cluster", "uses 127.0.0.1:1 "+real.PKI)

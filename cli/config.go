@@ -25,7 +25,7 @@ var commandLineOnly = map[string]bool{
 	"baton pki issue name": true, "baton pki renew name": true, "baton token create name": true,
 	"baton token create nodes": true, "baton status nodes": true, // BATON_NODES has addresses, for apps and the agent
 	"baton session close identity": true, "baton session close yes": true, "baton session close by-messages": true,
-	"baton session list identity": true, "baton top users": true,
+	"baton session close prefix": true, "baton session list identity": true, "baton top users": true,
 	"baton token list kind": true, "baton token revoke kind": true,
 	"baton lock-out set":        true,
 	"baton leave dead":          true,

@@ -123,18 +123,17 @@ func (n localNode) record(con *console) error {
 	return nil
 }
 
-// namedDataDirs returns the data directories that the environment and the configuration file name, in that order.
-func namedDataDirs(con *console, configuredData string) []string {
+// namedDataDir returns the data directory that the environment or else the configuration file names, or "".
+func namedDataDir(con *console, configuredData string) string {
 	data, _ := con.Env(envName("data"))
-	return slices.DeleteFunc([]string{data, configuredData}, func(dir string) bool { return dir == "" })
+	return cmp.Or(data, configuredData)
 }
 
 // findLocalData returns the data directory of a node of this machine, or "".
 func findLocalData(con *console) string {
-	for _, dir := range namedDataDirs(con, "") {
-		if n, err := readLocalNode(dir); err == nil {
-			return n.Data
-		}
+	if dir := namedDataDir(con, ""); dir != "" {
+		n, _ := readLocalNode(dir)
+		return n.Data
 	}
 	for _, c := range findLocalClusters(con) {
 		if !c.nodes[0].IsDev {

@@ -180,14 +180,15 @@ func newSessionCloseCmd(con *console) *cobra.Command {
 	var (
 		cluster clusterFlags
 		user    userClosing
+		prefix  string
 	)
 	cmd := &cobra.Command{
-		Use:     "close (ID | --identity USER --yes)",
-		Short:   "Close a session, or all of one user, and drop the state",
+		Use:     "close (ID | --identity USER --yes | --prefix PREFIX --yes)",
+		Short:   "Close a session, or all of one user or type, and drop the state",
 		Long:    "Closes a session; its state is deleted. " + operatorHelp,
-		Example: "  baton session close cart-7\n  baton session close --identity eve --yes",
+		Example: "  baton session close cart-7\n  baton session close --identity eve --yes\n  baton session close --prefix quiz:",
 		Args: func(cmd *cobra.Command, args []string) error {
-			if user.identity != "" {
+			if user.identity != "" || prefix != "" {
 				return cobra.ExactArgs(0)(cmd, args)
 			}
 			return cobra.ExactArgs(1)(cmd, args)
@@ -196,11 +197,16 @@ func newSessionCloseCmd(con *console) *cobra.Command {
 	cluster.addFlags(cmd)
 	cmd.Flags().Var((*nonEmpty)(&user.identity), "identity", "all sessions that this user has opened")
 	cmd.Flags().BoolVar(&user.byMessages, "by-messages", false, "with --identity: also those that the user's messages have opened")
-	cmd.Flags().BoolVar(&user.isConfirmed, "yes", false, "with --identity: close them, instead of counting them")
+	cmd.Flags().BoolVar(&user.isConfirmed, "yes", false, "with --identity or --prefix: close them, instead of counting them")
+	cmd.Flags().Var((*nonEmpty)(&prefix), "prefix", "all sessions whose ids begin with this")
+	cmd.MarkFlagsMutuallyExclusive("identity", "prefix")
 	cmd.RunE = con.wrapRun(func(ctx context.Context, args []string) error {
 		return cluster.callAdmin(ctx, func(request context.Context, a *admin.Client) error {
 			if user.identity != "" {
 				return user.run(ctx, con, a, cluster.timeout)
+			}
+			if prefix != "" {
+				return closeByPrefix(ctx, con, a, cluster.timeout, prefix, user.isConfirmed)
 			}
 			if err := a.CloseSession(request, admin.SessionAct{ID: args[0]}); err != nil {
 				return err
@@ -210,6 +216,26 @@ func newSessionCloseCmd(con *console) *cobra.Command {
 		})
 	})
 	return cmd
+}
+
+// closeByPrefix counts the sessions whose ids have a prefix, and closes them if that is confirmed.
+func closeByPrefix(ctx context.Context, con *console, a *admin.Client, timeout time.Duration, prefix string, isConfirmed bool) error {
+	var ids []string
+	for s, err := range eachSession(ctx, a, timeout, admin.SessionFilter{Prefix: prefix}) {
+		if err != nil {
+			return err
+		}
+		ids = append(ids, s.ID)
+	}
+	if !isConfirmed {
+		return usageError{fmt.Errorf("%d sessions begin with %q: add --yes to delete them", len(ids), prefix), "baton session close"}
+	}
+	con.logf("closing %d sessions", len(ids))
+	if err := closeSessions(ctx, a, timeout, ids); err != nil {
+		return err
+	}
+	con.print(map[string]int{"closed": len(ids)}, func(w io.Writer) { fmt.Fprintf(w, "closed %d\n", len(ids)) })
+	return nil
 }
 
 // ttlFlag is a flag value that is a duration, or "never".

@@ -47,17 +47,58 @@ func fetchSettings(ctx context.Context, a *admin.Client) (s clusterSettings, err
 	return s, err
 }
 
+// setting is one line of "settings". note is no part of the value.
+type setting struct{ name, value, note string }
+
+// settingList holds settings in the order in which they are printed.
+type settingList []setting
+
+func (list *settingList) add(name, value string) {
+	*list = append(*list, setting{name: name, value: value})
+}
+
+// valueOf returns the value of the named setting, or "none" if the list lacks it.
+func (list settingList) valueOf(name string) string {
+	if i := slices.IndexFunc(list, func(s setting) bool { return s.name == name }); i >= 0 {
+		return list[i].value
+	}
+	return "none"
+}
+
+func (list settingList) print(w io.Writer) {
+	for _, s := range list {
+		fmt.Fprintf(w, "%-18s %s%s\n", s.name, s.value, s.note)
+	}
+}
+
+func (s clusterSettings) list() (l settingList) {
+	l.addAccess(s.Access)
+	l.addLimits(s.Limits)
+	l.addTuning(s.Tuning, s.OwnTuning)
+	l.addBackupPolicy(s.Backup)
+	return l
+}
+
 func printSettings(con *console, s clusterSettings) {
 	con.print(s, func(w io.Writer) {
-		printAccess(w, s.Access)
-		printLimits(w, s.Limits)
-		printTuning(w, s.Tuning, s.OwnTuning)
-		printBackupPolicy(w, s.Backup)
+		s.list().print(w)
+		printPolicyNotes(w, s.Backup)
 	})
 }
 
-func printSetting(w io.Writer, name, value string) {
-	fmt.Fprintf(w, "%-18s %s\n", name, value)
+// printChanges prints the settings that differ from before, with their former values.
+func printChanges(w io.Writer, before, after settingList) {
+	var changes settingList
+	for _, s := range slices.Concat(after, before) {
+		was, is := before.valueOf(s.name), after.valueOf(s.name)
+		if change := (setting{s.name, is, ", was " + was}); was != is && !slices.Contains(changes, change) {
+			changes = append(changes, change)
+		}
+	}
+	if len(changes) == 0 {
+		fmt.Fprintln(w, "nothing has changed")
+	}
+	changes.print(w)
 }
 
 // newSettingsSetCmd returns "settings set". The values are arguments and not flags, because a flag would also be filled
@@ -82,11 +123,15 @@ func newSettingsSetCmd(con *console) *cobra.Command {
 			return usageError{err, "baton settings set"}
 		}
 		return r.callAdmin(ctx, func(ctx context.Context, a *admin.Client) error {
-			s, err := changeSettings(ctx, a, args, access, *force)
+			before, err := fetchSettings(ctx, a)
 			if err != nil {
 				return err
 			}
-			printSettings(con, s)
+			s, err := changeSettings(ctx, a, before, args, access, *force)
+			if err != nil {
+				return err
+			}
+			con.print(s, func(w io.Writer) { printChanges(w, before.list(), s.list()) })
 			if s.KeysProblem != "" {
 				fmt.Fprintf(con.Stderr, "warning: logins fail until the keys of auth can be fetched: %s\n", s.KeysProblem)
 			}
@@ -99,13 +144,9 @@ func newSettingsSetCmd(con *console) *cobra.Command {
 	return cmd
 }
 
-// changeSettings applies arguments of the form NAME=VALUE, and returns all settings. The backup policy has a request of
+// changeSettings applies arguments of the form NAME=VALUE to the settings s, and returns all settings. The backup policy has a request of
 // its own, which comes last. access has their access rules, because a key file may be a pipe, which can be read only once.
-func changeSettings(ctx context.Context, a *admin.Client, args []string, access admin.AccessRules, force bool) (clusterSettings, error) {
-	s, err := fetchSettings(ctx, a)
-	if err != nil {
-		return s, err
-	}
+func changeSettings(ctx context.Context, a *admin.Client, s clusterSettings, args []string, access admin.AccessRules, force bool) (clusterSettings, error) {
 	change, err := parseSettings(args, s.Limits)
 	if err == nil && !force {
 		err = checkHarmless(ctx, a, change, s)

@@ -3,7 +3,6 @@ package cli
 import (
 	"cmp"
 	"errors"
-	"io"
 	"os"
 	"strings"
 
@@ -22,9 +21,9 @@ const accessHelp = `Access of clients:
   trusted-proxies      addresses or networks, such as 10.0.0.0/8, whose header X-Forwarded-For is believed, or none
 `
 
-func printAccess(w io.Writer, a admin.AccessRules) {
+func (list *settingList) addAccess(a admin.AccessRules) {
 	for _, name := range accessrules.Names {
-		printSetting(w, name, cmp.Or(a[name], accessrules.Default(name)+" (not set)"))
+		list.add(name, cmp.Or(a[name], accessrules.Default(name)+" (not set)"))
 	}
 }
 

@@ -29,16 +29,20 @@ const backupPolicyHelp = `Backup policy:
   backup-retain        how long each moment can be restored, such as 36h or 30d, or forever; at first 7d
 `
 
-func printBackupPolicy(w io.Writer, p admin.BackupPolicy) {
-	printSetting(w, "backup-to", cmp.Or(p.Target, "none"))
+func (list *settingList) addBackupPolicy(p admin.BackupPolicy) {
+	list.add("backup-to", cmp.Or(p.Target, "none"))
 	for _, option := range [][2]string{{"endpoint", p.Endpoint}, {"region", p.Region}, {"sse", p.SSE}, {"sse-key", p.SSEKey}} {
 		if option[1] != "" {
-			printSetting(w, backupPrefix+option[0], option[1])
+			list.add(backupPrefix+option[0], option[1])
 		}
 	}
-	printSetting(w, "backup-encrypt-to", cmp.Or(strings.Join(p.EncryptTo, ","), "none"))
-	printSetting(w, "backup-interval", formatDays(p.IntervalUS))
-	printSetting(w, "backup-retain", formatRetention(p.RetainUS))
+	list.add("backup-encrypt-to", cmp.Or(strings.Join(p.EncryptTo, ","), "none"))
+	list.add("backup-interval", formatDays(p.IntervalUS))
+	list.add("backup-retain", formatRetention(p.RetainUS))
+}
+
+// printPolicyNotes prints who has set the backup policy, and why it is paused.
+func printPolicyNotes(w io.Writer, p admin.BackupPolicy) {
 	if p.By != "" {
 		fmt.Fprintf(w, "the backup policy was set by %s\n", p.By)
 	}

@@ -3,7 +3,6 @@ package cli
 import (
 	"errors"
 	"fmt"
-	"io"
 	"math"
 	"slices"
 	"strconv"
@@ -27,20 +26,20 @@ const limitsHelp = `Limits:
   '~PREFIX*'           the bytes of these Redis keys together, or none. Beyond it, writes get Redis's OOM error
 `
 
-func printLimits(w io.Writer, l admin.Limits) {
-	printBudget := func(name string, limit, used uint64) {
-		printSetting(w, name, formatSize(limit)+", "+formatSize(used)+" used")
+func (list *settingList) addLimits(l admin.Limits) {
+	addBudget := func(name string, limit, used uint64) {
+		*list = append(*list, setting{name, formatSize(limit), ", " + formatSize(used) + " used"})
 	}
-	printBudget("redis-budget", l.RedisBudget.Limit, l.RedisBudget.Used)
-	printBudget("disk-budget", l.DiskBudget.Limit, l.DiskBudget.Used)
-	printSetting(w, "lease", formatMicros(l.LeaseUS))
-	printSetting(w, "session-items", formatSize(l.SessionItems))
-	printSetting(w, "erase-within", (time.Duration(l.EraseWithinUS) * time.Microsecond).String())
+	addBudget("redis-budget", l.RedisBudget.Limit, l.RedisBudget.Used)
+	addBudget("disk-budget", l.DiskBudget.Limit, l.DiskBudget.Used)
+	list.add("lease", formatMicros(l.LeaseUS))
+	list.add("session-items", formatSize(l.SessionItems))
+	list.add("erase-within", (time.Duration(l.EraseWithinUS) * time.Microsecond).String())
 	for _, q := range quotas {
-		printSetting(w, q.name, q.format(*q.field(&l)))
+		list.add(q.name, q.format(*q.field(&l)))
 	}
 	for _, q := range l.Keys {
-		printBudget("~"+q.Prefix+"*", q.Limit, q.Used)
+		addBudget("~"+q.Prefix+"*", q.Limit, q.Used)
 	}
 }
 

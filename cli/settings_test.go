@@ -33,13 +33,14 @@ func TestSettings(t *testing.T) {
 	)
 
 	m.expect(t, exitOK, "settings set handler-timeout=none spread=off identity-sessions=5 address-bytes=6GiB ~a=b*=1MiB backup-retain=3d",
-		"handler-timeout    none\n", "spread             off\n", "identity-sessions  5\n", "address-bytes      6.0 GiB\n", "~a=b*", "3d")
+		"handler-timeout    none,", "spread             off, was on (not set)\n", "identity-sessions  5,", "6.0 GiB, was none\n", "~a=b*", "3d")
+	m.expect(t, exitOK, "settings set spread=off", "nothing has changed")
 	m.expect(t, exitRefused, "settings set spread=on lease=1h", "a lease lasts")
 	m.expect(t, exitRefused, "settings set identity-sessions=9 sleep-after=1ms", "from 1s to 24h")
 	m.expect(t, exitOK, "settings", "spread             off\n", "identity-sessions  5\n", "sleep-after        2m0s\n")
 	m.expect(t, exitRefused, "settings set spread=on backup-interval=1h", "from 1s to 1m", "outside the backup policy were changed")
 
-	m.expect(t, exitOK, "settings set auth-audience=shop", "auth-audience      shop\n", "tokens (not set)")
+	m.expect(t, exitOK, "settings set auth-audience=shop", "auth-audience      shop,")
 	m.expect(t, exitUsage, "settings set disk-budget=100", "a unit")
 	m.expect(t, exitUsage, "settings set disk-budget=100B", "stops writes", "--force")
 	m.expect(t, exitOK, "settings set --force session-items=100B sleep-after=3m")
@@ -48,7 +49,7 @@ func TestSettings(t *testing.T) {
 	issuer := httptest.NewServer(http.NotFoundHandler())
 	defer issuer.Close()
 	m.expect(t, exitOK, "settings set auth="+issuer.URL, "logins fail", "404 Not Found")
-	m.expect(t, exitOK, "status", "n1 cannot fetch the keys for logins")
+	m.expect(t, exitOK, "status", "not healthy: n1: it has no keys of the issuer", "n1 cannot fetch the keys for logins")
 }
 
 func TestFirstValues(t *testing.T) {

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"io"
 	"strconv"
 	"time"
 
@@ -25,8 +24,8 @@ const tuningHelp = `Behaviour of the nodes:
                        their noticing; at first off
 `
 
-// printTuning prints the cluster's values, and own in place of those that are not set.
-func printTuning(w io.Writer, set, own admin.Tuning) {
+// addTuning adds the cluster's values, and own in place of those that are not set.
+func (list *settingList) addTuning(set, own admin.Tuning) {
 	for _, s := range []struct{ name, set, own string }{
 		{"target-voters", formatVoters(set.TargetVoters), formatVoters(own.TargetVoters)},
 		{"replace-dead-after", formatPeriod(set.ReplaceDeadAfterUS, "never"), formatPeriod(own.ReplaceDeadAfterUS, "never")},
@@ -36,7 +35,7 @@ func printTuning(w io.Writer, set, own admin.Tuning) {
 		{"user-rate", formatUserRate(set.UserRate), formatUserRate(own.UserRate)},
 		{"confirmed-reads", formatSwitch(set.ConfirmedReads), formatSwitch(own.ConfirmedReads)},
 	} {
-		printSetting(w, s.name, cmp.Or(s.set, s.own+" (not set)"))
+		list.add(s.name, cmp.Or(s.set, s.own+" (not set)"))
 	}
 }
 

@@ -6,10 +6,12 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math"
 	"slices"
 	"strconv"
 	"strings"
 	"time"
+	"unicode/utf8"
 
 	"github.com/spf13/cobra"
 
@@ -20,12 +22,15 @@ import (
 const (
 	watchEvery  = time.Second
 	healthEvery = 100 * time.Millisecond
+	// statusColumns is the width into which "status" fits without --wide.
+	statusColumns = 100
 )
 
 func newStatusCmd(con *console) *cobra.Command {
 	var (
 		r      clusterFlags
 		watch  bool
+		isWide bool
 		health time.Duration
 		nodes  int
 	)
@@ -37,6 +42,7 @@ func newStatusCmd(con *console) *cobra.Command {
 	}
 	r.addFlags(cmd)
 	cmd.Flags().BoolVar(&watch, "watch", false, "print it again each second, until Ctrl-C")
+	cmd.Flags().BoolVar(&isWide, "wide", false, "print all columns of the nodes, such as their ids, and break no line")
 	cmd.Flags().
 		DurationVar(&health, "wait-healthy", 0, "wait up to this long until the expected nodes have joined, and every node is reachable and active")
 	cmd.Flags().
@@ -50,7 +56,7 @@ func newStatusCmd(con *console) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			printStatus(con, st)
+			printStatus(con, st, isWide)
 			if !watch {
 				return nil
 			}
@@ -61,7 +67,7 @@ func newStatusCmd(con *console) *cobra.Command {
 				if err != nil {
 					return err
 				}
-				printStatus(con, st)
+				printStatus(con, st, isWide)
 				var down []string
 				for _, c := range st.Cells {
 					if !c.Reachable {
@@ -124,6 +130,11 @@ func waitHealthy(ctx context.Context, r *clusterFlags, limit time.Duration, node
 			)
 		case err == nil:
 			last = fmt.Errorf("not healthy within %s: %s", limit, st.WhyUnhealthy(expected))
+		case errors.Is(err, errNoNodeThere):
+			last = err
+			if err := clusterChoiceOf(ctx).search(); err != nil {
+				return st, err
+			}
 		case baton.CodeOf(err).String() == "not_initialised": // a node creates its certificates at its first start
 			last = fmt.Errorf("no node has started on this machine within %s, and %s has no certificates: "+
 				"see the node's log, or give --addr and --pki", limit, r.pki)
@@ -146,73 +157,133 @@ func waitHealthy(ctx context.Context, r *clusterFlags, limit time.Duration, node
 	}
 }
 
-func printStatus(con *console, st admin.Status) {
+func printStatus(con *console, st admin.Status, isWide bool) {
 	st.Nodes = nonNil(st.Nodes)
 	con.print(st, func(w io.Writer) {
-		health := con.colorize(w, ansiGreen, "healthy")
-		if !st.Healthy {
-			health = con.colorize(w, ansiRed, "not healthy: "+st.WhyUnhealthy(0))
+		var news, details strings.Builder
+		printNews(&news, st)
+		printDetails(&details, st)
+		width := statusColumns
+		if isWide {
+			width = math.MaxInt32
 		}
-		fmt.Fprintf(w, "cluster %s  %s\n", st.ClusterID, health)
+		verdict, color := "healthy", ansiGreen
+		if !st.Healthy {
+			verdict, color = "not healthy", ansiRed
+		}
+		text := wrapLines(verdict+news.String(), width)
+		fmt.Fprint(w, con.colorize(w, color, verdict), strings.TrimPrefix(text, verdict))
 		if len(st.Cells) > 0 {
 			printCellsTable(w, admin.CellsStatus{Cells: st.Cells, Paused: st.HandoffsPaused})
-		} else {
-			fmt.Fprintln(w, formatRaftStatus(st))
 		}
-		if zones := formatZones(st); zones != "" {
-			fmt.Fprintln(w, zones)
-		}
-		fmt.Fprintf(w, "sessions %d (%d attached, %d moving, %d asleep), Redis keys %d\n",
-			st.Sessions.Total, st.Sessions.Attached, st.Sessions.Migrating, st.Sessions.Asleep, st.Keys)
-		fmt.Fprintln(w, formatLoad(st.DiskBudget, st.CallsPerSecond))
-		for _, c := range st.Cells {
-			if c.Reachable {
-				fmt.Fprintf(w, "  cell %s: %s\n", c.Name, formatLoad(c.DiskBudget, c.CallsPerSecond))
-			}
-		}
-		if st.Backup.Target != "" {
-			printBackupStatus(w, st, time.Now())
-		}
-		var rows [][]string
-		for _, n := range st.Nodes {
-			state := n.State
-			if !n.Reachable {
-				state += "?"
-			}
-			rows = append(
-				rows,
-				[]string{
-					n.Cell,
-					n.Name,
-					n.ID,
-					state,
-					strconv.FormatBool(n.Voter),
-					formatInt(n.Incarnation),
-					formatInt(n.Sessions),
-					formatInt(n.Attached),
-					formatInt(
-						n.AppliedIndex,
-					),
-					formatMicros(n.LeaseLeftUS),
-					formatMicros(n.FsyncP99US),
-					formatSize(n.Storage.DiskFreeBytes),
-					n.Zone,
-					n.Gossip,
-					formatMicros(n.LastContactUS),
-					formatEndpoint(n.Endpoint),
-					formatVersions(n),
-				},
-			)
-		}
-		printTableByCell(
-			w,
-			"NAME ID STATE VOTER INCARNATION SESSIONS ATTACHED APPLIED LEASE_LEFT FSYNC_P99 DISK_FREE ZONE GOSSIP LAST_CONTACT ENDPOINT VERSION",
-			rows,
-		)
-		for _, a := range st.Advice() {
-			fmt.Fprintln(w, a)
-		}
+		fmt.Fprint(w, wrapLines(details.String(), width), formatNodes(st.Nodes, width))
 	})
+}
+
+// printNews prints what follows the verdict of "status": the troubles, and then the advice.
+func printNews(w io.Writer, st admin.Status) {
+	if !st.Healthy {
+		fmt.Fprint(w, ": ", strings.Join(st.Troubles(0), "\nalso: "))
+	}
+	fmt.Fprintln(w)
+	for _, a := range st.Advice() {
+		fmt.Fprintln(w, "note:", a)
+	}
+}
+
+// printDetails prints the lines of "status" that are neither news nor a table.
+func printDetails(w io.Writer, st admin.Status) {
+	fmt.Fprintln(w, "cluster", st.ClusterID)
+	if len(st.Cells) == 0 {
+		fmt.Fprintln(w, formatRaftStatus(st))
+	}
+	if zones := formatZones(st); zones != "" {
+		fmt.Fprintln(w, zones)
+	}
+	fmt.Fprintf(w, "sessions %d (%d attached, %d moving, %d asleep), Redis keys %d\n",
+		st.Sessions.Total, st.Sessions.Attached, st.Sessions.Migrating, st.Sessions.Asleep, st.Keys)
+	fmt.Fprintln(w, formatLoad(st.DiskBudget, st.CallsPerSecond))
+	for _, c := range st.Cells {
+		if c.Reachable {
+			fmt.Fprintf(w, "  cell %s: %s\n", c.Name, formatLoad(c.DiskBudget, c.CallsPerSecond))
+		}
+	}
+	if st.Backup.Target != "" {
+		printBackupStatus(w, st, time.Now())
+	}
+}
+
+// wrapLines breaks the lines of a text between words, so that they fit a width, and indents what it moves. It breaks no word.
+func wrapLines(text string, width int) string {
+	const indent = "    "
+	var out strings.Builder
+	for line := range strings.Lines(text) {
+		for len(line) > width+len("\n") {
+			cut := strings.LastIndexByte(line[:width+1], ' ')
+			if cut <= len(indent) {
+				break
+			}
+			out.WriteString(line[:cut] + "\n")
+			line = indent + line[cut+1:]
+		}
+		out.WriteString(line)
+	}
+	return out.String()
+}
+
+// nodeColumns names the columns of formatNodes. optionalColumns has those that it leaves out, in this order, until the table fits.
+var (
+	nodeColumns = strings.Fields("NAME ID STATE VOTER INCARNATION SESSIONS ATTACHED APPLIED LEASE_LEFT FSYNC_P99 DISK_FREE " +
+		"ZONE GOSSIP LAST_CONTACT ENDPOINT VERSION")
+	optionalColumns = strings.Fields("ID INCARNATION LAST_CONTACT GOSSIP LEASE_LEFT ATTACHED APPLIED ZONE ENDPOINT VERSION")
+)
+
+// formatNodes returns the table of "status".
+func formatNodes(nodes []admin.NodeStatus, width int) string {
+	columns := slices.Clone(nodeColumns)
+	for dropped := 0; ; dropped++ {
+		var rows [][]string
+		for _, n := range nodes {
+			row, values := []string{n.Cell}, describeNode(n)
+			for _, name := range columns {
+				row = append(row, values[name])
+			}
+			rows = append(rows, row)
+		}
+		var table strings.Builder
+		printTableByCell(&table, strings.Join(columns, " "), rows)
+		isTooWide := func(line string) bool { return utf8.RuneCountInString(line) > width }
+		if dropped == len(optionalColumns) || !slices.ContainsFunc(strings.Split(table.String(), "\n"), isTooWide) {
+			return table.String()
+		}
+		columns = slices.DeleteFunc(columns, func(name string) bool { return name == optionalColumns[dropped] })
+	}
+}
+
+// describeNode returns the value of each of nodeColumns.
+func describeNode(n admin.NodeStatus) map[string]string {
+	state := n.State
+	if !n.Reachable {
+		state += "?"
+	}
+	return map[string]string{
+		"NAME":         n.Name,
+		"ID":           n.ID,
+		"STATE":        state,
+		"VOTER":        strconv.FormatBool(n.Voter),
+		"INCARNATION":  formatInt(n.Incarnation),
+		"SESSIONS":     formatInt(n.Sessions),
+		"ATTACHED":     formatInt(n.Attached),
+		"APPLIED":      formatInt(n.AppliedIndex),
+		"LEASE_LEFT":   formatMicros(n.LeaseLeftUS),
+		"FSYNC_P99":    formatMicros(n.FsyncP99US),
+		"DISK_FREE":    formatSize(n.Storage.DiskFreeBytes),
+		"ZONE":         n.Zone,
+		"GOSSIP":       n.Gossip,
+		"LAST_CONTACT": formatMicros(n.LastContactUS),
+		"ENDPOINT":     formatEndpoint(n.Endpoint),
+		"VERSION":      formatVersions(n),
+	}
 }
 
 // formatRaftStatus returns the line of "status" about the Raft group.

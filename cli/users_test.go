@@ -33,3 +33,14 @@ func TestSessionsThatMessagesOpenedCloseOnlyOnRequest(t *testing.T) {
 	s.expect(t, exitRefused, "session show inbox")
 	s.expect(t, exitOK, "session show diary")
 }
+
+func TestClosingByPrefixCountsFirst(t *testing.T) {
+	s := startShop(t, shopMux())
+	for _, id := range []string{"quiz-1", "quiz-2", "diary"} {
+		s.expect(t, exitOK, "session open --id "+id)
+	}
+	s.expect(t, exitUsage, "session close --prefix quiz-", "2 sessions", "--yes")
+	s.expect(t, exitOK, "session close --prefix quiz- --yes", "closed 2")
+	s.expect(t, exitRefused, "session show quiz-1")
+	s.expect(t, exitOK, "session show diary")
+}

@@ -33,10 +33,11 @@ func (c *Cluster) RequestVoteCount(ctx context.Context) (Votes, error) {
 func (c *Cluster) VotersMissing() int { return c.missingVotes(c.group.Voters().Count()) }
 
 // missingVotes returns how many voters the cluster has lost, given its present number of voters. Only losses below
-// VotersMin count: a cluster that has shrunk from five voters to two misses one.
+// VotersMin count: a cluster that has shrunk from five voters to two misses one, unless its target is lower.
 func (c *Cluster) missingVotes(voters int) int {
 	had := max(c.cfg.Expect, c.record.VoterCount())
-	return max(min(had, VotersMin)-voters, 0)
+	target := wire.TuningSource(c.fsm.Tuning).TargetVoters(c.cfg.TargetVoters)
+	return max(min(had, target, VotersMin)-voters, 0)
 }
 
 func (c *Cluster) requestVotes(ctx context.Context) (*wire.VotesResp, error) {

@@ -379,7 +379,7 @@ func (r *run) proposeFence(sus *suspect, config uint64, now time.Duration) {
 	switch {
 	case sus.ended:
 	case sus.port == PortRefuses:
-		why += ", its port refuses connections: " + reasonProcessEnded
+		why += ": its port refuses connections" // so does a firewall in front of a process that runs
 	case sus.port == PortGivenUp:
 		why += ": it has given up its sessions, because it takes no part in the log"
 	case sus.port == PortLate:

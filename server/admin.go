@@ -125,6 +125,8 @@ func (n *Node) localStatus() operator.LocalStatus {
 		n.cluster.FSM().View(func(st *state.Reader) { l.DifferingSettings = n.cfg.differingSettings(st) })
 		l.Stopping = n.departure.UnderWay()
 		l.KeysProblem = n.rules.KeysProblem()
+		lacks, sinceStart := n.rules.LacksKeys()
+		l.LacksNewKeys = lacks && !sinceStart
 		l.IgnoresAuth = n.cfg.Authorize != nil && accessrules.NamesKeys(n.cluster.FSM().AccessRules().Find(wire.RuleAuth).GetValue())
 		c := n.server.Stats()
 		l.Conns = admin.ConnCounts{

@@ -83,6 +83,7 @@ func (n *Node) monitorSources() *monitor.Sources {
 		History:      n.history.Stats,
 	}
 	src.Database = n.cluster.DatabaseStats
+	src.LacksKeys = n.rules.LacksKeys
 	src.BrokenLinks = n.links.Broken
 	src.DiskState = n.volume.State
 	src.Shortfall = n.spreader.Shortfall

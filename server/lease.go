@@ -127,11 +127,21 @@ func (f fencing) CheckPort(ctx context.Context, w *wire.WorkerRow) director.Port
 	}
 	_ = c.Close()
 	there, err := f.locator.Locate(ctx, w.GetEndpoint().MgmtAddr(), w.GetId(), roster.CallTimeout)
-	switch {
-	case err != nil || !there.GetSelf() || there.GetIncarnation() == w.GetIncarnation():
+	if err != nil {
 		return director.PortInconclusive
-	case there.GetGivenUp() == w.GetIncarnation():
+	}
+	return judgeResponse(there, w.GetIncarnation())
+}
+
+// judgeResponse returns what a response from a worker's port shows about one of its incarnations.
+func judgeResponse(there *wire.WhereResp, incarnation uint64) director.PortFinding {
+	switch {
+	case !there.GetSelf(), there.GetIncarnation() == incarnation:
+		return director.PortInconclusive
+	case there.GetGivenUp() == incarnation:
 		return director.PortGivenUp
+	case there.GetRegistering(), there.GetIncarnation() > incarnation, there.GetGivenUp() > incarnation:
+		return director.PortInconclusive
 	}
 	return director.PortRefuses
 }

@@ -27,6 +27,16 @@ func PermissionOf(g *wire.Grant, opener string) wire.Permission {
 	return requested
 }
 
+// handlerPermission returns the permission that handlers see. A listener can only query. If it has logged in, its queries have
+// its user's whole permission, as they would after the user's first call.
+func (att *attachment) handlerPermission() wire.Permission {
+	login := att.grant.GetLogin()
+	if !att.listens || login == nil {
+		return att.permission
+	}
+	return min(cmp.Or(att.grant.GetAllowed(), wire.Permission_PERMISSION_CLOSE), login.GetPermission())
+}
+
 // matchesGrant reports whether a grant is valid for an attached client instance: it must name that client's user, this
 // session and the session's current secret, and must not be revoked by a handler. A client could otherwise follow a
 // move with a grant for an earlier secret, or for an earlier session with the same id.

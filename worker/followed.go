@@ -148,7 +148,7 @@ func (s *session) addFollowed(att *attachment, req *wire.Follow) *followedQuery 
 		s.followed.users[att.grant.Key()] = user
 	}
 	f := &followedQuery{s: s, att: att, req: req, user: user, turns: s.followed.turns, wake: make(chan struct{}, 1), hash: req.GetHash()}
-	f.key = shareKey{req.GetMethod(), sha256.Sum256(req.GetPayload()), att.permission}
+	f.key = shareKey{req.GetMethod(), sha256.Sum256(req.GetPayload()), att.handlerPermission()}
 	f.ctx, f.cancel = context.WithCancel(s.w.ctx)
 	att.following.queries[req.GetId()] = f
 	user.count++

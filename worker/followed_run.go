@@ -180,7 +180,7 @@ func (f *followedQuery) bind() (*read, followedStep) {
 		again:      true, // the query may have crashed a former owner
 		method:     f.req.GetMethod(),
 		payload:    bytes.Clone(f.req.GetPayload()), // the handler may modify it
-		permission: att.permission,
+		permission: att.handlerPermission(),
 		tab:        att.authenticatedTab(),
 		att:        att,
 	}

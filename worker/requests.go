@@ -145,7 +145,7 @@ func (s *session) handleRequest(q *queue, f *wire.Request) *read {
 		method:      f.GetMethod(),
 		payload:     f.GetPayload(),
 		traceparent: f.GetTraceparent(),
-		permission:  q.att.permission,
+		permission:  q.att.handlerPermission(),
 		tab:         q.att.authenticatedTab(),
 	}
 	if us := f.GetTimeoutUs(); us > 0 && us < timeoutUSMax {

@@ -72,7 +72,7 @@ func (g *Group) Server(id string) (Server, error) {
 	if i := slices.IndexFunc(all, func(s Server) bool { return s.ID == id }); i >= 0 {
 		return all[i], nil
 	}
-	return Server{}, wire.Errorf(wire.Code_UNKNOWN_SERVER, "there is no server %s: `baton status` lists them", id)
+	return Server{}, wire.Errorf(wire.Code_UNKNOWN_SERVER, "there is no server %s: `baton status --wide` lists them", id)
 }
 
 // SeemsAlive reports whether gossip knows a server to be alive. Without gossip it returns true.

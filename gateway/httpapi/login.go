@@ -30,6 +30,9 @@ func (a authenticator) checkLogin(ctx context.Context, q *request, r *http.Reque
 	}
 	g := page.Grant
 	g.Requested, g.FirstEpoch = requested, q.known.FirstEpoch
+	if q.route.label == labelQuery { // its handler may need more than the permission listen
+		g.Requested = mayClose
+	}
 	if q.route.label == labelList {
 		return access{grant: g, permission: mayListen}, a.checkLister(ctx, g)
 	}

@@ -40,13 +40,14 @@ const (
 	labelCreate = "create"
 	labelPushes = "pushes"
 	labelList   = "list"
+	labelQuery  = "query"
 )
 
 // sessionRoutes lists the routes below /v1/sessions/ID.
 var sessionRoutes = []route{
 	{http.MethodPost, "/calls/*", "call", mayCall, true, (*exchange).serveCall},
-	{http.MethodGet, "/queries/*", "query", mayListen, false, (*exchange).serveQuery},
-	{http.MethodPost, "/queries/*", "query", mayListen, false, (*exchange).serveQuery},
+	{http.MethodGet, "/queries/*", labelQuery, mayListen, false, (*exchange).serveQuery},
+	{http.MethodPost, "/queries/*", labelQuery, mayListen, false, (*exchange).serveQuery},
 	{http.MethodPut, "", labelOpen, mayClose, false, (*exchange).serveOpen},
 	{http.MethodDelete, "", "close", mayClose, false, (*exchange).serveClose},
 	{http.MethodGet, "/keys", "keys_get", mayListen, false, (*exchange).serveGetKeys},

@@ -3,6 +3,7 @@ package accessrules
 import (
 	"context"
 	"log/slog"
+	"os"
 	"sync"
 	"sync/atomic"
 
@@ -16,7 +17,9 @@ import (
 type Follower struct {
 	ctx    context.Context // ends the fetches of keys
 	source func() *wire.AccessRules
-	log    *slog.Logger
+	// keyCache is the file that keeps the issuer's keys for a restart.
+	keyCache string
+	log      *slog.Logger
 
 	mu   sync.Mutex // held while last is replaced
 	last atomic.Pointer[parsed]
@@ -35,9 +38,11 @@ type authorizeFunc = func(context.Context, auth.Request) (handlers.Identity, err
 // login checks JSON Web Tokens. It outlasts a change of other rules, because its issuer may be down then.
 type login struct {
 	loginRules
-	open    func() (authorizeFunc, error) // it waits for the first fetch of the keys
-	close   func()
-	problem atomic.Pointer[error] // of the last fetch
+	open      func() (authorizeFunc, error) // it waits for the first fetch of the keys
+	close     func()
+	problem   atomic.Pointer[error] // of the last fetch
+	lacksKeys atomic.Bool
+	isFirst   bool // its rules were in force when the node started
 }
 
 type loginRules struct{ keys, issuer, audience, userClaim string }
@@ -46,7 +51,11 @@ func (f *Follower) startLogin(r loginRules) *login {
 	ctx, cancel := context.WithCancel(f.ctx)
 	l := &login{loginRules: r, close: cancel}
 	config := auth.JWT{Keys: r.keys, Issuer: r.issuer, Audience: r.audience, UserClaim: r.userClaim, Log: f.log}
-	config.OnFetch = func(err error) { l.problem.Store(&err) }
+	config.CacheFile = f.keyCache
+	config.OnFetch = func(hasKeys bool, err error) {
+		l.problem.Store(&err)
+		l.lacksKeys.Store(!hasKeys)
+	}
 	l.open = sync.OnceValues(func() (authorizeFunc, error) { return config.Authorize(ctx) })
 	if NamesKeys(r.keys) {
 		go func() { _, _ = l.open() }() // Authorize reports the error
@@ -54,10 +63,11 @@ func (f *Follower) startLogin(r loginRules) *login {
 	return l
 }
 
-// NewFollower returns a Follower of the rules that source returns.
-func NewFollower(ctx context.Context, source func() *wire.AccessRules, log *slog.Logger) *Follower {
-	f := &Follower{ctx: ctx, source: source, log: log}
+// NewFollower returns a Follower of the rules that source returns. It keeps the issuer's last keys in the file keyCache.
+func NewFollower(ctx context.Context, source func() *wire.AccessRules, keyCache string, log *slog.Logger) *Follower {
+	f := &Follower{ctx: ctx, source: source, keyCache: keyCache, log: log}
 	f.last.Store(&parsed{login: f.startLogin(loginRules{})})
+	f.current().login.isFirst = true
 	return f
 }
 
@@ -79,6 +89,9 @@ func (f *Follower) current() *parsed {
 	r := loginRules{get(wire.RuleAuth), get(wire.RuleIssuer), get(wire.RuleAudience), get(wire.RuleUserClaim)}
 	if r != next.login.loginRules {
 		next.login.close()
+		if former := next.login.keys; former != "" && former != r.keys {
+			_ = os.Remove(f.keyCache) // the keys must not return with the former URL
+		}
 		next.login = f.startLogin(r)
 	}
 	f.last.Store(next)
@@ -100,6 +113,13 @@ func (f *Follower) KeysProblem() string {
 		return (*err).Error()
 	}
 	return ""
+}
+
+// LacksKeys reports whether the node has no key of the issuer, so that all logins fail. sinceStart is false if the rules have
+// changed since the node's start.
+func (f *Follower) LacksKeys() (lacks, sinceStart bool) {
+	l := f.current().login
+	return l.lacksKeys.Load(), l.isFirst
 }
 
 // FetchKeys waits for the first fetch of the issuer's keys, if there is an issuer.

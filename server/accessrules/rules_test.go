@@ -4,10 +4,13 @@ import (
 	"bytes"
 	"crypto/ed25519"
 	"crypto/x509"
+	"encoding/base64"
 	"encoding/pem"
+	"fmt"
 	"log/slog"
 	"net/http"
 	"net/http/httptest"
+	"path/filepath"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -49,7 +52,7 @@ func TestQueryOfAKeySetIsNotShown(t *testing.T) {
 	issuer.Close()
 	set := wire.NewAccessRules(map[string]string{"auth": issuer.URL + "/keys?key=SECRET"}, "")
 	var log bytes.Buffer
-	NewFollower(t.Context(), func() *wire.AccessRules { return set }, slog.New(slog.NewTextHandler(&log, nil))).FetchKeys()
+	NewFollower(t.Context(), func() *wire.AccessRules { return set }, "", slog.New(slog.NewTextHandler(&log, nil))).FetchKeys()
 	for _, text := range []string{log.String(), set.Find("auth").Describe()} {
 		if !strings.Contains(text, issuer.URL) || strings.Contains(text, "SECRET") {
 			t.Error(text)
@@ -65,7 +68,7 @@ func TestKeysOutlastAChangeOfOtherRules(t *testing.T) {
 	}))
 	defer issuer.Close()
 	set := wire.NewAccessRules(map[string]string{"auth": issuer.URL}, "")
-	f := NewFollower(t.Context(), func() *wire.AccessRules { return set }, nil)
+	f := NewFollower(t.Context(), func() *wire.AccessRules { return set }, "", nil)
 	f.FetchKeys()
 	set = set.With(wire.NewAccessRules(map[string]string{"trusted-proxies": "10.0.0.0/8,::1"}, ""))
 	f.FetchKeys()
@@ -75,4 +78,34 @@ func TestKeysOutlastAChangeOfOtherRules(t *testing.T) {
 	if len(f.Proxies()) != 2 || fetches.Load() != 1 {
 		t.Errorf("the proxies are %v, after %d fetches", f.Proxies(), fetches.Load())
 	}
+}
+
+func TestKeysOutlastARestartUntilAuthChanges(t *testing.T) {
+	public, _, err := ed25519.GenerateKey(nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	issuer := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		fmt.Fprintf(w, `{"keys":[{"kty":"OKP","crv":"Ed25519","x":%q}]}`, base64.RawURLEncoding.EncodeToString(public))
+	}))
+	cache := filepath.Join(t.TempDir(), "keys")
+	var set *wire.AccessRules
+	var f *Follower
+	want := func(why, url string, restarts, lacksKeys bool) {
+		t.Helper()
+		set = wire.NewAccessRules(map[string]string{"auth": url}, "")
+		if restarts {
+			f = NewFollower(t.Context(), func() *wire.AccessRules { return set }, cache, nil)
+		}
+		f.FetchKeys()
+		if lacks, sinceStart := f.LacksKeys(); lacks != lacksKeys || sinceStart != restarts {
+			t.Errorf("%s: the node lacks keys: %v; since its start: %v", why, lacks, sinceStart)
+		}
+	}
+	want("the first start", issuer.URL, true, false)
+	issuer.Close()
+	want("a restart with another issuer", issuer.URL+"/other", true, true)
+	want("a restart", issuer.URL, true, false)
+	want("another issuer", issuer.URL+"/other", false, true)
+	want("the former issuer", issuer.URL, true, true)
 }

@@ -33,6 +33,7 @@ type jwks struct {
 	keys     []jwkset.JWK // those that verify signatures
 	unusable int          // the number of the others
 	maxAge   time.Duration
+	text     []json.RawMessage // of all keys
 }
 
 func fetchJWKS(ctx context.Context, client *http.Client, url string) (*jwks, error) {
@@ -59,8 +60,14 @@ func fetchJWKS(ctx context.Context, client *http.Client, url string) (*jwks, err
 	if body.Keys == nil {
 		return nil, errors.New(`the response has no member "keys"`)
 	}
-	set := &jwks{maxAge: maxAgeOf(resp.Header)}
-	for _, text := range body.Keys {
+	set := parseJWKS(body.Keys)
+	set.maxAge = maxAgeOf(resp.Header)
+	return set, nil
+}
+
+func parseJWKS(keys []json.RawMessage) *jwks {
+	set := &jwks{text: keys}
+	for _, text := range keys {
 		key, err := jwkset.NewJWKFromRawJSON(text, jwkset.JWKMarshalOptions{}, jwkset.JWKValidateOptions{SkipAll: true})
 		if err == nil && verifiesSignatures(key) {
 			set.keys = append(set.keys, key)
@@ -68,7 +75,7 @@ func fetchJWKS(ctx context.Context, client *http.Client, url string) (*jwks, err
 			set.unusable++ // RFC 7517, section 5
 		}
 	}
-	return set, nil
+	return set
 }
 
 func verifiesSignatures(key jwkset.JWK) bool {

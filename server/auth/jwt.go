@@ -41,8 +41,11 @@ type JWT struct {
 	UserClaim string
 	// Log receives errors from reading or fetching keys, and warnings. It may be nil.
 	Log *slog.Logger
-	// OnFetch, if set, is called after each fetch of a key set, with nil if that has brought a usable key.
-	OnFetch func(error)
+	// CacheFile, if set, is a file that keeps the last key set of the URL. After a restart, those keys serve until a fetch succeeds.
+	CacheFile string
+	// OnFetch, if set, is called after each fetch of a key set. err is nil if the fetch has brought a usable key, and
+	// hasKeys also counts the keys of earlier fetches.
+	OnFetch func(hasKeys bool, err error)
 }
 
 // clockSkew is how far the issuer's clock and a node's may differ.
@@ -171,7 +174,7 @@ func (j JWT) openKeys(ctx context.Context) (verifier, error) {
 			return parse(func(*jwt.Token) (any, error) { return file.Get(), nil })
 		}, err
 	}
-	set, err := openKeySet(ctx, j.Keys, http.DefaultClient, log, j.OnFetch)
+	set, err := openKeySet(ctx, j, http.DefaultClient, log)
 	return set.verify, err
 }
 

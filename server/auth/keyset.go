@@ -42,7 +42,8 @@ type keySet struct {
 	name   string // url for the log: without its query, which may be a secret
 	client *http.Client
 	log    *slog.Logger
-	report func(error) // JWT.OnFetch
+	report func(hasKeys bool, err error) // JWT.OnFetch
+	cache  keyCache
 
 	last atomic.Pointer[fetchResult]
 	// fetching is a lock with a cancellable wait, held during a fetch.
@@ -59,16 +60,17 @@ type fetchResult struct {
 	failed bool
 }
 
-func openKeySet(ctx context.Context, address string, client *http.Client, log *slog.Logger, report func(error)) (*keySet, error) {
+func openKeySet(ctx context.Context, j JWT, client *http.Client, log *slog.Logger) (*keySet, error) {
+	address := j.Keys
 	if _, err := url.ParseRequestURI(address); err != nil {
 		return nil, wire.Errorf(wire.Code_BAD_REQUEST, "the key set at %s cannot be used: %w", address, err)
 	}
 	s := &keySet{
-		ctx: ctx, url: address, client: client, log: log, report: report,
+		ctx: ctx, url: address, client: client, log: log, report: j.OnFetch, cache: keyCache(j.CacheFile),
 		fetching: make(chan struct{}, 1), fetched: make(chan struct{}, 1), unknown: map[uint64]time.Time{},
 	}
 	s.name, _, _ = strings.Cut(address, "?")
-	s.last.Store(&fetchResult{jwks: &jwks{}})
+	s.last.Store(&fetchResult{jwks: s.cache.load(address)})
 	_ = s.reload() // a node starts also while the issuer is down
 	go s.refresh()
 	livefile.Register(s, s.name, (*keySet).reload)
@@ -113,6 +115,9 @@ func (s *keySet) fetch() error {
 		s.log.Error("the key set cannot be fetched; its former keys stay in use", "url", s.name, "err", err)
 	} else {
 		result.jwks = set
+		if err := s.cache.store(s.url, set); err != nil {
+			s.log.Warn("the key set cannot be kept for a restart", "err", err)
+		}
 	}
 	if result.unusable > previous.unusable {
 		s.log.Info("the key set has keys that cannot verify tokens", "url", s.name, "usable", len(result.keys), "unusable", result.unusable)
@@ -121,9 +126,9 @@ func (s *keySet) fetch() error {
 	switch {
 	case s.report == nil:
 	case err == nil && len(set.keys) == 0:
-		s.report(errors.New("the set has no key that verifies signatures"))
+		s.report(false, errors.New("the set has no key that verifies signatures"))
 	default:
-		s.report(err)
+		s.report(len(result.keys) > 0, err)
 	}
 	select {
 	case s.fetched <- struct{}{}:

@@ -36,10 +36,9 @@ func startIssuer(t *testing.T, cacheControl string, keys ...string) *issuer {
 	var err error
 	i.set, err = openKeySet(
 		t.Context(),
-		"https://login.example.com/jwks.json",
+		JWT{Keys: "https://login.example.com/jwks.json"},
 		&http.Client{Transport: i},
 		slog.New(slog.DiscardHandler),
-		nil,
 	)
 	rig.Must(t, err)
 	return i

@@ -11,6 +11,7 @@ import (
 	"fmt"
 	"log/slog"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/baton-cluster/baton/cluster"
@@ -84,6 +85,8 @@ type Keeper struct {
 	own     ownNotice
 	fenced  chan struct{} // signals that the worker must register again
 	last    uint64        // the newest incarnation; only Register and Run use it
+	// isRegistering is set from before a registration is proposed until the worker has its result.
+	isRegistering atomic.Bool
 }
 
 // NewKeeper returns a Keeper. It starts no goroutine.
@@ -273,6 +276,8 @@ func (k *Keeper) proposeRegister(ctx context.Context, predecessor uint64) (*wire
 		return nil, err
 	}
 	c.Nonce, c.Predecessor = k.newNotice(), predecessor
+	k.isRegistering.Store(true)
+	defer k.isRegistering.Store(false)
 	res, err := k.cfg.Propose(ctx, &wire.Command{Kind: &wire.Command_RegisterWorker{RegisterWorker: c}})
 	if err != nil {
 		return nil, fmt.Errorf("registering the worker: %w", err)

@@ -189,7 +189,9 @@ func (l *Locator) serveWhere(req *wire.WhereReq, k *Keeper, gossip Gossip) *wire
 		return &wire.WhereResp{} // this process reached itself under another address
 	}
 	if req.GetNode() == l.cfg.ID {
-		return &wire.WhereResp{Self: true, Incarnation: k.cfg.Worker.Incarnation(), GivenUp: k.renewer.givenUp.Load(), Addr: l.cfg.Addr}
+		resp := &wire.WhereResp{Self: true, Addr: l.cfg.Addr, Registering: k.isRegistering.Load()} // before the incarnation is read
+		resp.Incarnation, resp.GivenUp = k.cfg.Worker.Incarnation(), k.renewer.givenUp.Load()
+		return resp
 	}
 	resp := &wire.WhereResp{}
 	for _, m := range gossip.List() {

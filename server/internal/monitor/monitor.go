@@ -79,6 +79,8 @@ type Sources struct {
 		ConnCountsByProtocol() map[string]int
 		BlockedNodes() []string
 	}
+	// LacksKeys is that of accessrules.Follower.
+	LacksKeys func() (lacks, sinceStart bool)
 	// BrokenLinks returns the nodes to whose management ports this node cannot connect.
 	BrokenLinks func() []string
 	Callers     func() admission.Stats
@@ -134,6 +136,10 @@ func (m *Monitor) Faults() []admin.Fault {
 			)
 		}
 	})
+	// After a mistake in the setting, all nodes lack keys. They stay ready then, because back ends need none.
+	if lacks, sinceStart := src.LacksKeys(); lacks && sinceStart {
+		add(admin.FaultNoKeys, "it has no keys of the issuer, so logins fail: check the setting auth, and the issuer")
+	}
 	if src.Worker.Stalled() {
 		add("stalled", "the worker's proposals get no results: clients that wait for a response are sent to other nodes")
 	}

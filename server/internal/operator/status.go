@@ -47,6 +47,8 @@ type LocalStatus struct {
 	KeysProblem       string   `json:"keys_problem,omitempty"`
 	RedisRefusals     []string `json:"redis_refusals,omitempty"`
 	Stopping          bool     `json:"stopping,omitempty"`
+	// LacksNewKeys is set if the setting auth has changed, and the node has no key of the new issuer.
+	LacksNewKeys bool `json:"lacks_new_keys,omitempty"`
 	// FailedUpgrades has examples of the sessions whose upgrade to a newer state version fails.
 	FailedUpgrades []string `json:"failed_upgrades,omitempty"`
 }
@@ -238,6 +240,9 @@ func addCallFaults(st *admin.Status, reports map[string]nodeReport) {
 			}
 		}
 		r := reports[n.ID]
+		if r.LacksNewKeys {
+			add(admin.FaultNoKeys, []string{r.KeysProblem}, "it has no keys of the issuer, so logins fail (%s): check the setting auth")
+		}
 		add(
 			admin.FaultStateTooNew,
 			r.NewerSessions,
