@@ -146,7 +146,14 @@ func newSettingsSetCmd(con *console) *cobra.Command {
 
 // changeSettings applies arguments of the form NAME=VALUE to the settings s, and returns all settings. The backup policy has a request of
 // its own, which comes last. access has their access rules, because a key file may be a pipe, which can be read only once.
-func changeSettings(ctx context.Context, a *admin.Client, s clusterSettings, args []string, access admin.AccessRules, force bool) (clusterSettings, error) {
+func changeSettings(
+	ctx context.Context,
+	a *admin.Client,
+	s clusterSettings,
+	args []string,
+	access admin.AccessRules,
+	force bool,
+) (clusterSettings, error) {
 	change, err := parseSettings(args, s.Limits)
 	if err == nil && !force {
 		err = checkHarmless(ctx, a, change, s)

@@ -32,8 +32,17 @@ func TestSettings(t *testing.T) {
 		"backup-to          none",
 	)
 
-	m.expect(t, exitOK, "settings set handler-timeout=none spread=off identity-sessions=5 address-bytes=6GiB ~a=b*=1MiB backup-retain=3d",
-		"handler-timeout    none,", "spread             off, was on (not set)\n", "identity-sessions  5,", "6.0 GiB, was none\n", "~a=b*", "3d")
+	m.expect(
+		t,
+		exitOK,
+		"settings set handler-timeout=none spread=off identity-sessions=5 address-bytes=6GiB ~a=b*=1MiB backup-retain=3d",
+		"handler-timeout    none,",
+		"spread             off, was on (not set)\n",
+		"identity-sessions  5,",
+		"6.0 GiB, was none\n",
+		"~a=b*",
+		"3d",
+	)
 	m.expect(t, exitOK, "settings set spread=off", "nothing has changed")
 	m.expect(t, exitRefused, "settings set spread=on lease=1h", "a lease lasts")
 	m.expect(t, exitRefused, "settings set identity-sessions=9 sleep-after=1ms", "from 1s to 24h")

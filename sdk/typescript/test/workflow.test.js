@@ -466,22 +466,19 @@ test('a resolve counts once in a handler that runs again, and one that is refuse
 test('each step has its own attempts and checkpoint, also across a crash', async t => {
   const seen = []
   const began = gate()
-  const { session } = await start(
-    t,
-    async t => {
-      const fail = name => async s => {
-        seen.push([name, t.attempt, t.resume])
-        await t.checkpoint(name)
-        if (seen.length === 2) {
-          began.open()
-          await once(s.signal, 'abort')
-        }
-        throw new Error('down')
+  const { session } = await start(t, async t => {
+    const fail = name => async s => {
+      seen.push([name, t.attempt, t.resume])
+      await t.checkpoint(name)
+      if (seen.length === 2) {
+        began.open()
+        await once(s.signal, 'abort')
       }
-      await t.step('a', fail('a'), { attempts: 2 }).catch(() => {})
-      await t.step('b', fail('b'), { attempts: 2 })
-    },
-  )
+      throw new Error('down')
+    }
+    await t.step('a', fail('a'), { attempts: 2 }).catch(() => {})
+    await t.step('b', fail('b'), { attempts: 2 })
+  })
   await Promise.all([session.runTasks(), began.then(() => session.crash())])
   // The lost attempt does not count.
   assert.deepEqual(seen, [

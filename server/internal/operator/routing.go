@@ -299,7 +299,11 @@ func (d cellDirectory) findWorker(node string) (found *wire.WorkerRow, cell uint
 				switch {
 				case w.GetName() != node && w.GetId() != node:
 				case found != nil && cell != other.GetId():
-					err = wire.Errorf(wire.Code_BAD_REQUEST, "several cells have a node %q: use its id, which `baton status --wide` shows", node)
+					err = wire.Errorf(
+						wire.Code_BAD_REQUEST,
+						"several cells have a node %q: use its id, which `baton status --wide` shows",
+						node,
+					)
 					return
 				case found == nil || found.GetState() == wire.WorkerState_WORKER_STATE_FENCED:
 					found, cell, err = w, other.GetId(), nil
