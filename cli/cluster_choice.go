@@ -60,7 +60,8 @@ func chooseCluster(con *console, cmd *cobra.Command, configuredData string) erro
 	cmd.SetContext(context.WithValue(cmd.Context(), clusterChoiceKey{}, choice))
 	choice.search = func() error {
 		err := useLocalNode(cmd.Context(), con, flags, configuredData)
-		switch choice.refusal = nil; {
+		choice.refusal = nil
+		switch {
 		case errors.As(err, new(severalClustersError)):
 			choice.refusal = usageError{err, cmd.CommandPath()}
 		case errors.Is(err, errNoNodeThere):

@@ -16,7 +16,7 @@ func printBackupStatus(w io.Writer, st admin.Status, now time.Time) {
 	if b.Encrypted {
 		line = "encrypted " + line
 	}
-	line += fmt.Sprintf("kept %s, ", formatRetention(b.RetainUS))
+	line += fmt.Sprintf("kept %s\n  ", formatRetention(b.RetainUS))
 	if b.Last.IsZero() {
 		line += "none seen yet"
 	} else {
@@ -31,7 +31,7 @@ func printBackupStatus(w io.Writer, st admin.Status, now time.Time) {
 		line += "; no write is waiting"
 	}
 	if b.Error != "" {
-		line += "; FAILING: " + b.Error
+		line += "\n  FAILING: " + b.Error
 	}
 	fmt.Fprintln(w, line)
 	if !b.First.IsZero() {

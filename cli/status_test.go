@@ -14,7 +14,7 @@ func TestStatusBeginsWithItsGravestNewsAndFits(t *testing.T) {
 		Faults:   []admin.Fault{{Message: strings.Repeat("a long explanation ", 20)}},
 	}
 	st := admin.Status{
-		Leader: node.Name, VotesPending: 1, FailedWork: 1, DiskBudget: admin.Budget{Used: 1, Limit: 1}, Nodes: []admin.NodeStatus{node},
+		Leader: node.Name, VotesPending: 1, FailedWork: 1, DiskBudget: admin.Budget{Used: 1000, Limit: 1000}, Nodes: []admin.NodeStatus{node},
 	}
 	var out strings.Builder
 	con := &console{}

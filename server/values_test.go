@@ -32,7 +32,7 @@ func TestValuesThatWouldChangeAreNotStored(t *testing.T) {
 			return bad, nil
 		}
 		task := handlers.Task(mux, "task", run, func(_ *handlers.Tx, _ object, err error) error {
-			expectRefusals(err)
+			t.Errorf("the task has ended with %v, instead of being held", err)
 			return nil
 		})
 		mux.Handle("write", func(tx *handlers.Tx, _ []byte) ([]byte, error) {
@@ -48,8 +48,8 @@ func TestValuesThatWouldChangeAreNotStored(t *testing.T) {
 			t.Fatal(err)
 		}
 		c.AwaitTasks("s")
-		if refusals != 8 {
-			t.Errorf("%d writes were tried", refusals)
+		if held := c.FailedWork("s"); refusals != 7 || held != 1 {
+			t.Errorf("%d writes were tried, and %d tasks are held for their result", refusals, held)
 		}
 	})
 }

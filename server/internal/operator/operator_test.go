@@ -278,6 +278,9 @@ func TestEveryMethodIsServed(t *testing.T) {
 		t.Errorf("%d methods are declared, %d have a route", len(declared), len(o.routes))
 	}
 	for _, m := range declared {
+		if m[1] == admin.MethodDecideTimeJump.Path && o.routes[m[1]].route != nil { // a starting node serves it: see the simulation
+			continue
+		}
 		w, want := httptest.NewRecorder(), http.StatusServiceUnavailable
 		if m[1] == admin.MethodDebug.Path {
 			want = http.StatusOK
