@@ -157,27 +157,33 @@ func waitHealthy(ctx context.Context, r *clusterFlags, limit time.Duration, node
 	}
 }
 
+// printStatus breaks lines only for a terminal, so that scripts find each message in one line.
 func printStatus(con *console, st admin.Status, isWide bool) {
 	st.Nodes = nonNil(st.Nodes)
-	con.print(st, func(w io.Writer) {
-		var news, details strings.Builder
-		printNews(&news, st)
-		printDetails(&details, st)
-		width := statusColumns
-		if isWide {
-			width = math.MaxInt32
-		}
-		verdict, color := "healthy", ansiGreen
-		if !st.Healthy {
-			verdict, color = "not healthy", ansiRed
-		}
-		text := wrapLines(verdict+news.String(), width)
-		fmt.Fprint(w, con.colorize(w, color, verdict), strings.TrimPrefix(text, verdict))
-		if len(st.Cells) > 0 {
-			printCellsTable(w, admin.CellsStatus{Cells: st.Cells, Paused: st.HandoffsPaused})
-		}
-		fmt.Fprint(w, wrapLines(details.String(), width), formatNodes(st.Nodes, width))
-	})
+	textWidth, tableWidth := math.MaxInt32, math.MaxInt32
+	if !isWide {
+		tableWidth = statusColumns
+	}
+	if isTerminal(con.Stdout) {
+		textWidth = tableWidth
+	}
+	con.print(st, func(w io.Writer) { con.writeStatus(w, st, textWidth, tableWidth) })
+}
+
+func (con *console) writeStatus(w io.Writer, st admin.Status, textWidth, tableWidth int) {
+	verdict, color := "healthy", ansiGreen
+	if !st.Healthy {
+		verdict, color = "not healthy", ansiRed
+	}
+	var news, details strings.Builder
+	printNews(&news, st)
+	printDetails(&details, st)
+	text := wrapLines(verdict+news.String(), textWidth)
+	fmt.Fprint(w, con.colorize(w, color, verdict), strings.TrimPrefix(text, verdict))
+	if len(st.Cells) > 0 {
+		printCellsTable(w, admin.CellsStatus{Cells: st.Cells, Paused: st.HandoffsPaused})
+	}
+	fmt.Fprint(w, wrapLines(details.String(), textWidth), formatNodes(st.Nodes, tableWidth))
 }
 
 // printNews prints what follows the verdict of "status": the troubles, and then the advice.

@@ -14,13 +14,16 @@ func TestStatusBeginsWithItsGravestNewsAndFits(t *testing.T) {
 		Faults:   []admin.Fault{{Message: strings.Repeat("a long explanation ", 20)}},
 	}
 	st := admin.Status{
-		Leader: node.Name, VotesPending: 1, FailedWork: 1, DiskBudget: admin.Budget{Used: 1000, Limit: 1000}, Nodes: []admin.NodeStatus{node},
+		Leader:       node.Name,
+		VotesPending: 1,
+		FailedWork:   1,
+		DiskBudget:   admin.Budget{Used: 1000, Limit: 1000},
+		Nodes:        []admin.NodeStatus{node},
 	}
 	var out strings.Builder
 	con := &console{}
-	con.Stdout = &out
 	con.Env = func(string) (string, bool) { return "", false }
-	printStatus(con, st, false)
+	con.writeStatus(&out, st, statusColumns, statusColumns)
 	if !strings.HasPrefix(out.String(), "not healthy: the disk budget is used up") {
 		t.Errorf("the status begins otherwise:\n%s", &out)
 	}

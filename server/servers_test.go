@@ -1,6 +1,7 @@
 package server_test
 
 import (
+	"errors"
 	"os"
 	"path/filepath"
 	"slices"
@@ -105,4 +106,23 @@ func TestRefusedLeave(t *testing.T) {
 			return
 		}
 	}
+}
+
+func TestClusterThatHasShrunkIsHealthy(t *testing.T) {
+	t.Parallel()
+	c, ctx := startCluster(t, testcluster.Options{}), rig.Context(t)
+	operator := c.Admin()
+	_, err := operator.SetLimits(ctx, admin.LimitsChange{Tuning: admin.Tuning{TargetVoters: 1}})
+	rig.Must(t, err)
+	for _, n := range c.Nodes[1:] {
+		rig.Must(t, n.Leave(ctx))
+		rig.Must(t, n.Close())
+	}
+	rig.Await(t, "the health of the last node", func() error {
+		st, err := operator.Status(ctx)
+		if err == nil && !st.Healthy {
+			err = errors.New(st.WhyUnhealthy(0))
+		}
+		return err
+	})
 }

@@ -100,7 +100,7 @@ func (s *stage) stepClocks(d time.Duration) {
 func TestTimeIsSettledBeforeServing(t *testing.T) {
 	for name, c := range map[string]struct {
 		outage   time.Duration
-		errors   [3]time.Duration // of the clocks afterwards
+		errors   [3]time.Duration // of the voters' clocks afterwards
 		decision *admin.TimeJumpDecision
 	}{
 		"two hours":             {outage: 2 * time.Hour},
@@ -111,16 +111,23 @@ func TestTimeIsSettledBeforeServing(t *testing.T) {
 		"confirmed":             {outage: 300 * day, decision: &admin.TimeJumpDecision{}},
 		"dismissed":             {outage: 40 * day, decision: &admin.TimeJumpDecision{Dismiss: true}},
 	} {
+		if testing.Short() && name != "one clock has stopped" && name != "confirmed" {
+			continue
+		}
 		t.Run(name, func(t *testing.T) {
 			scene(t, func(s *stage) {
 				s.setClocksRight()
 				s.leave("old", time.Hour)
 				time.Sleep(10 * time.Second)
+				voters := append(s.followers(), s.leader())
 				for _, m := range s.machines {
 					m.stop(false)
 				}
-				for i, m := range s.machines {
-					m.clock.steps.wall.Add(int64(c.outage + c.errors[i]))
+				s.stepClocks(c.outage)
+				for i, m := range voters {
+					m.clock.steps.wall.Add(int64(c.errors[i]))
+				}
+				for _, m := range s.machines {
 					m.boot()
 				}
 				want := c.outage
@@ -135,7 +142,7 @@ func TestTimeIsSettledBeforeServing(t *testing.T) {
 					s.t.Errorf("the old session exists: %v", exists)
 				}
 				s.leave("new", 10*time.Minute)
-				for i, m := range s.machines {
+				for i, m := range voters {
 					m.clock.steps.wall.Add(-int64(c.errors[i]))
 				}
 				time.Sleep(20 * time.Second)

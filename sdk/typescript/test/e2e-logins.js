@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { isDeepStrictEqual } from 'node:util'
-import { AppError, defineSession, list, serve } from 'baton-sdk'
+import { AppError, defineSession, list, query, serve } from 'baton-sdk'
 import { backEnd as connectBackEnd } from 'baton-sdk/backend'
 import { connect } from 'baton-sdk/client'
 import { useMembership, usePresence, useQuery } from 'baton-sdk/react'
@@ -44,6 +44,7 @@ const doc = defineSession({
     },
   },
   queries: {
+    readers: query(view => view.state.readers, { permission: 'close' }),
     title(view, suffix) {
       titleRuns++
       if (titleFailures > 0) throw new Error(`the database is away, ${--titleFailures} more times`)
@@ -98,6 +99,15 @@ export async function checkLogins(t, cluster, baton) {
     await assert.rejects(bob.query('title'), { code: 'permission_denied' })
     await ada.call('share', 'bob')
     assert.equal(await bob.query('title'), 'plan')
+    const follow = s =>
+      new Promise((resolve, onError) => {
+        const results = s.follow('readers', undefined, { onError })[Symbol.asyncIterator]()
+        results.next().then(({ value }) => resolve(value), onError)
+      })
+    for (const read of [s => s.query('readers'), follow]) {
+      assert.deepEqual(await read(handle(t, 'ada', 'doc:ada-1')), ['bob']) // her first request
+      await assert.rejects(read(handle(t, 'bob', 'doc:ada-1')), { code: 'permission_denied' })
+    }
     await assert.rejects(bob.call('rename', 'mine'), { code: 'permission_denied' })
     const pushes = bob.pushes({ after: 0 })
     assert.equal((await pushes.next()).value.value, 'plan')
