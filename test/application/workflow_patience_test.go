@@ -133,6 +133,22 @@ func TestAnswerToAWaitThatIsOverIsNeverDropped(t *testing.T) {
 	})
 }
 
+func TestTaskWhoseCallAnswersTooLateIsHeld(t *testing.T) {
+	var task handlers.TypedTask[none]
+	run(t, func(mux *handlers.Mux) {
+		task = handlers.Task(mux, "charge", func(t *handlers.TaskCtx, _ none) (none, error) {
+			return tell.Call(t, t, "paid")
+		}, func(*handlers.Tx, none, error) error { return nil })
+		handlers.HandleInternal(mux, tell, func(tx *handlers.Tx, _ string) (none, error) {
+			return none{}, task.WithKey("ended").Resolve(tx, "payment", true)
+		})
+	}, func(t *testing.T, a *app) {
+		a.do(a.open("s"), func(tx *handlers.Tx) error { return task.Start(tx, none{}) })
+		a.Advance(time.Minute)
+		a.wantKept("s", 1)
+	})
+}
+
 func TestTaskOfAStreamKeepsItsLimitWhenTheReaderLeaves(t *testing.T) {
 	run(t, func(mux *handlers.Mux) {
 		speak := handlers.Task(mux, "speak", func(*handlers.TaskCtx, string) (none, error) {

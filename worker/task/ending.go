@@ -28,6 +28,10 @@ func (w waiting) Error() string {
 
 func (waiting) Unwrap() error { return context.Canceled }
 
+// listedPause is the pause after a lost attempt from which the task is listed, so that an operator sees it and can end the pause.
+// Five failures take about as long.
+const listedPause = 15 * time.Second
+
 var errLastAttemptLost = errors.New("the last attempt of a step was lost, and may have had its effect")
 
 // held ends an attempt whose task cannot go on with its present code.
@@ -136,7 +140,7 @@ func (s *Steps) planFailure(err error) (*wire.TaskReport, error) {
 	switch {
 	case len(s.running) == 0 && handler.IsDecision(err):
 		return &wire.TaskReport{HasGivenUp: s.passesOnGivenUpStep(err)}, err
-	case isPlain && handler.HasCode(err, wire.Code_STREAM_ENDED, wire.Code_WAIT_ENDED): // nobody needs the rest
+	case isPlain && handler.HasCode(err, wire.Code_STREAM_ENDED): // its reader has left
 		return &wire.TaskReport{}, err
 	case isPlain && s.isLimited() && (isRefused || s.info.Policy.IsLast(used)):
 		return &wire.TaskReport{HasGivenUp: true}, err
@@ -170,7 +174,7 @@ func (s *Steps) planRetry(reason string, err error, losses *wire.TaskLosses, aft
 		used = s.info.Number
 	}
 	steps := s.describePending(err)
-	if used >= handler.ListedAfter || s.info.Hold != nil {
+	if used >= handler.ListedAfter || after >= listedPause || s.info.Hold != nil {
 		steps.Hold = s.newHold(reason)
 		steps.Hold.PastReplay = steps.Hold.PastReplay || s.isPlain()
 	}
