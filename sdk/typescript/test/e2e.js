@@ -332,7 +332,8 @@ test('the package against three nodes', { timeout: 300_000 }, async t => {
 
   await t.test('members, messages and hooks', t => checkMembers(t, nodes, baton))
   await t.test('state versions', t => checkVersions(t, nodes, baton))
-  await client.session('order:1').call('pay', null, { open: true }) // its failures are listed during the next tests
+  const order = await follow(t, 'order:1')
+  await order.session.call('pay') // its failures are listed during the next tests
   await t.test('logins and React', t => checkLogins(t, cluster, baton))
   await t.test('chats', t => checkChats(t, nodes, baton, logBytes))
 
@@ -350,8 +351,8 @@ test('the package against three nodes', { timeout: 300_000 }, async t => {
     )
   })
 
-  await t.test('work that keeps failing is listed, and an operator retries or discards it', async t => {
-    const { session, pushes } = await follow(t, 'order:1')
+  await t.test('work that keeps failing is listed, and an operator retries or discards it', async () => {
+    const { session, pushes } = order
     const kept = () => JSON.parse(baton('session', 'show', 'order:1', '--json')).contents.failures
     while (kept().length < 2) await sleep(200)
     assert.match(
