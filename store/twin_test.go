@@ -948,8 +948,14 @@ func (w *twin) checkSpace(r, before *wire.SessionRow, c *wire.Write, old twinClu
 	if over && (!deletes && !node.GetRefused() || node.GetRecord() != nil) {
 		return wire.Code_BUDGET_EXCEEDED
 	}
+	identity, address := r.Identity, r.Address
+	isLeave := len(c.Members) > 0 && c.Members[0].Delete
+	isOfBackEnd := node != nil && node.Report == nil && !isLeave
+	if isOfBackEnd && twinStoredBytes(r) <= 4096 && w.cluster.BytesUsed <= old.BytesUsed+4096 { // only its token's quota applies
+		identity, address = "", nil
+	}
 	if w.cluster.BytesUsed > old.BytesUsed && !deletes && !node.GetRefused() && !r.Closing && !c.Close &&
-		w.overQuota(r.Identity, r.Address, r.Token, 0, 0, twinStoredBytes(r) > twinStoredBytes(before)) {
+		w.overQuota(identity, address, r.Token, 0, 0, twinStoredBytes(r) > twinStoredBytes(before)) {
 		return wire.Code_QUOTA_EXCEEDED
 	}
 	return wire.Code_OK
