@@ -32,7 +32,7 @@ help-more: ## list the other targets: the parts of each tier, and benchmarks
 	  -v check='$(CHECK)' -v soak='$(SOAK)' -v extended='$(EXTENDED)' -v benchmarks='$(BENCHMARKS)' $(MAKEFILE_LIST)
 
 .PHONY: build
-build: ## build bin/baton
+build: ## build bin/baton; seconds, or four minutes with empty caches
 	$(GO) build $(FEWER_GCS) -ldflags '-X main.version=$(VERSION)' -o bin/baton ./cmd/baton
 
 # A release has the version of the Helm chart, unless VERSION is given.
@@ -49,7 +49,7 @@ release-native: ## only the archive, deb and rpm for this machine
 	TOOLS=$(TOOLS) deploy/package/release.sh $(RELEASE) $$($(GO) env GOOS)_$$($(GO) env GOARCH)
 
 .PHONY: demo
-demo: build ## three real nodes under load, a partition, kills, and a verdict
+demo: build ## three real nodes, faults, and a verdict; one minute, five with empty caches
 	bin/baton demo
 
 .PHONY: example-workers
@@ -87,7 +87,7 @@ TESTED = $(patsubst $(MODULE)%,.%,$(shell $(GO) list -f '{{if or .TestGoFiles .X
 test test-all race check-computing: export RAPID_SEED = 1
 
 .PHONY: test
-test: ## the quick Go tests; three minutes, or 90 s after a small change
+test: ## quick Go tests; 90 s after a small change, 3 minutes, or 7 with empty caches
 	@GOGC=400 $(GOTEST) -short ./store $(filter-out $(NODE_PACKAGES),$(TESTED))
 	@$(GOTEST) -short -run '$(QUICK_CLUSTER_TESTS)' ./cluster
 
