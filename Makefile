@@ -111,7 +111,7 @@ COMPUTING = vet fmt-check $(LINT) check-sim
 run_parts = MAKE='$(MAKE)' test/parts.sh $(foreach part,$(1),'$(part) $($(part).needs)')
 
 .PHONY: check
-check: generate-check ## before a change lands: also real nodes, simulations, races, SDKs; 18 minutes
+check: generate-check ## before a change lands: also real nodes, simulations, races, SDKs; 16 minutes
 	$(MAKE) --no-print-directory -j2 build sdk python-tools-if-possible
 	$(MAKE) --no-print-directory -j2 check-waiting check-computing
 	@+$(call run_parts,$(filter-out $(WAITING) $(COMPUTING),$(CHECK)))
