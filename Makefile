@@ -87,7 +87,7 @@ TESTED = $(patsubst $(MODULE)%,.%,$(shell $(GO) list -f '{{if or .TestGoFiles .X
 test test-all race check-computing: export RAPID_SEED = 1
 
 .PHONY: test
-test: ## quick Go tests; 90 s after a small change, 3 minutes, or 7 with empty caches
+test: ## quick Go tests; 90 s after a small change, 4 minutes, or 7 with empty caches
 	@GOGC=400 $(GOTEST) -short ./store $(filter-out $(NODE_PACKAGES),$(TESTED))
 	@$(GOTEST) -short -run '$(QUICK_CLUSTER_TESTS)' ./cluster
 
