@@ -28,6 +28,9 @@ type BackupStatus struct {
 	// Error is the reason why the leader's latest attempt failed, or empty. FailingUS is how long its attempts have failed.
 	Error     string `json:"error,omitempty"`
 	FailingUS int64  `json:"failing_us,omitempty"`
+	// Halted is set while nothing is uploaded until an operator decides, because the leader's data directory was copied or
+	// moved, or because the target has another history of the cluster. Error then says what to do.
+	Halted bool `json:"halted,omitempty"`
 	// Failures counts the failed attempts of the nodes since their start.
 	Failures uint64 `json:"failures"`
 
@@ -59,6 +62,8 @@ func (b BackupStatus) Trouble() string {
 	switch {
 	case b.Paused != nil:
 		return b.Paused.String()
+	case b.Halted:
+		return "the backup is halted: " + b.Error
 	case b.FailingUS > BackupPatience.Microseconds() && b.Error != "":
 		return "the backup has been failing for more than five minutes: " + b.Error
 	case b.UnarchivedUS > BackupPatience.Microseconds():
@@ -100,6 +105,15 @@ type BaseRequest struct {
 // [Client.InCell]. Errors: BAD_REQUEST (the cluster has no continuous backup), RETRY.
 func (a *Client) RequestBase(ctx context.Context) (BaseRequest, error) {
 	return call(ctx, a, MethodRequestBase, struct{}{})
+}
+
+// ResumeBackup states that a cell's nodes are no copies of nodes that still exist, so that they upload although their data
+// directories were copied or moved. It returns the ChainStatus.Index that the next upload will at least have. With several
+// cells, use [Client.InCell]. Errors: BAD_REQUEST (the cluster has no continuous backup, or its target has another
+// history), RETRY.
+func (a *Client) ResumeBackup(ctx context.Context) (index uint64, err error) {
+	out, err := call(ctx, a, MethodResumeBackup, struct{}{})
+	return out.Index, err
 }
 
 // TargetProblem says why a node cannot use the target of the backups.

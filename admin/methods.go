@@ -43,6 +43,7 @@ var (
 	MethodBackup             = Method[struct{}, io.Reader]{Path: "/v1/backup", Access: BacksUp}
 	MethodBackupPolicy       = Method[struct{}, BackupPolicy]{Path: "/v1/backup/policy", Access: Inspects}
 	MethodRequestBase        = Method[struct{}, BaseRequest]{Path: "/v1/backup/base", Access: Changes, Leader: true}
+	MethodResumeBackup       = Method[struct{}, BaseRequest]{Path: "/v1/backup/resume", Access: Changes, Leader: true}
 	MethodSetBackupPolicy    = Method[BackupPolicyChange, BackupPolicy]{Path: "/v1/backup/policy/set", Access: Changes, Leader: true}
 )
 

@@ -37,7 +37,7 @@ func newSnapshotCmd(con *console) *cobra.Command {
 		RunE: requireSubcommand,
 	}
 	cmd.AddCommand(withCellFlag(newSnapshotSaveCmd(con)), newSnapshotListCmd(con), newSnapshotVerifyCmd(con),
-		newSnapshotBaseCmd(con), newSnapshotRestoreCmd(con), newSnapshotKeygenCmd(con))
+		newSnapshotBaseCmd(con), newSnapshotResumeCmd(con), newSnapshotRestoreCmd(con), newSnapshotKeygenCmd(con))
 	return cmd
 }
 

@@ -30,7 +30,9 @@ func printBackupStatus(w io.Writer, st admin.Status, now time.Time) {
 	case st.HasAllChains():
 		line += "; no write is waiting"
 	}
-	if b.Error != "" {
+	if b.Halted { // the verdict has the error
+		line += "\n  HALTED"
+	} else if b.Error != "" {
 		line += "\n  FAILING: " + b.Error
 	}
 	fmt.Fprintln(w, line)
@@ -61,6 +63,8 @@ func printBackupStatus(w io.Writer, st admin.Status, now time.Time) {
 			formatDays(max(b.ClockStepUS, -b.ClockStepUS)), direction)
 	}
 	for _, p := range b.Unreachable {
-		fmt.Fprintf(w, "  node %s cannot use the target of the backups: %s\n", p.Node, p.Error)
+		if !b.Halted || p.Error != b.Error {
+			fmt.Fprintf(w, "  node %s cannot use the target of the backups: %s\n", p.Node, p.Error)
+		}
 	}
 }

@@ -428,7 +428,8 @@ func TestWhileLeaderAndTransfer(t *testing.T) {
 	}
 	rig.Eventually(t, "another leads", func() bool { l, _ := leaderOf(t, nodes); return l != leader })
 	rig.Eventually(t, "one of them runs it", func() bool { return leading.Load() == 1 })
-	before := leader.c.LogTimeUS()
+	var before uint64 // of an entry: a node's estimate of log time may fall when it hears of a new term
+	leader.c.FSM().View(func(st *state.Reader) { before = st.TimeUS() })
 	if res, err := leader.c.ProposeWait(testCtx(t), tick()); err != nil || res[0].GetCode() != wire.Code_OK {
 		t.Errorf("%v %v", res, err)
 	}

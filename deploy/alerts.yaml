@@ -171,7 +171,7 @@ groups:
       - alert: BatonBackupIsPaused
         expr: max by (job) (baton_backup_paused) > 0
         for: 1m
-        annotations: { summary: "A lock-out has paused the backups: check baton settings, and set it again." }
+        annotations: { summary: "The backups wait for an operator, after a lock-out, a clone or a rollback: baton status says what to do." }
       - alert: BatonCertificateEnds
         expr: baton_certificate_end_timestamp_seconds - time() < 14 * 86400
         annotations: { summary: "The certificate of the {{ $labels.of }} at {{ $labels.instance }} ends within two weeks: run baton pki renew, and copy it to the node." }

@@ -64,7 +64,7 @@ tests:
     input_series:
       - { series: 'baton_backup_paused{job="baton", instance="n1"}', values: '0x9 1x9 0x10' }
     alert_rule_test:
-      - { eval_time: 15m, alertname: BatonBackupIsPaused, exp_alerts: [ { exp_labels: { job: baton }, exp_annotations: { summary: "A lock-out has paused the backups: check baton settings, and set it again." } } ] }
+      - { eval_time: 15m, alertname: BatonBackupIsPaused, exp_alerts: [ { exp_labels: { job: baton }, exp_annotations: { summary: "The backups wait for an operator, after a lock-out, a clone or a rollback: baton status says what to do." } } ] }
       - { eval_time: 25m, alertname: BatonBackupIsPaused }
   - name: the memory of a container is nearly full
     interval: 15s

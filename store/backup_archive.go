@@ -46,6 +46,10 @@ func applyNoteArchive(tx *state.Tx, c *wire.NoteArchive, res *wire.Result) {
 		noteBase(tx, base, res)
 	case c.GetWanted():
 		update(tx, state.Archives, old, func(a *wire.ArchiveProgress) { a.Wanted = tx.Index() })
+	case c.GetForeign() != nil:
+		update(tx, state.Archives, old, func(a *wire.ArchiveProgress) { a.Foreign = proto.CloneOf(c.GetForeign()) })
+	case c.GetResume():
+		noteResume(tx, res)
 	case c.GetManifest() != nil:
 		noteManifest(tx, c.GetManifest(), res)
 	case old.Manifest == nil && needsManifest(c):
@@ -64,6 +68,17 @@ func applyNoteArchive(tx *state.Tx, c *wire.NoteArchive, res *wire.Result) {
 // needsManifest reports whether c reports or asks for something that only a backup with a manifest can have.
 func needsManifest(c *wire.NoteArchive) bool {
 	return c.GetInspection() != nil || c.GetBaseWanted() || c.GetFollowClocks()
+}
+
+// noteResume records an operator's statement that the cell's nodes are no copies. It is refused with WRONG_CLUSTER if the
+// chain has another history, which no statement can undo.
+func noteResume(tx *state.Tx, res *wire.Result) {
+	old := tx.Archive()
+	if old.Foreign != nil {
+		res.Code = wire.Code_WRONG_CLUSTER
+		return
+	}
+	update(tx, state.Archives, old, func(a *wire.ArchiveProgress) { a.Resumed, a.Wanted = tx.Index(), tx.Index() })
 }
 
 // noteSegment records that the continuous backup has uploaded f, a file with a range of log entries. The range may

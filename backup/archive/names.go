@@ -51,6 +51,8 @@ type File struct {
 	// Sum is the state.BackupPart.Sum after Last, if HasSum is set.
 	Sum    uint64
 	HasSum bool
+	// Stamp is the StampOf the entry Last, or 0 if the name has none.
+	Stamp uint32
 	// Bytes is the size of the file, if it was listed.
 	Bytes int64
 	// WrittenBytes is the size with which the file was written, or 0 if that is not known. A segment has it in its name.
@@ -79,17 +81,26 @@ func (f File) Name() string {
 		sum = fmt.Sprintf("%016x", f.Sum)
 	}
 	end := fmt.Sprintf("%012d.%s.%s", f.Last, f.Time.UTC().Format(nameTimeLayout), sum)
+	if f.Stamp != 0 {
+		end += fmt.Sprintf("-%08x", f.Stamp)
+	}
 	if f.IsBase() {
 		return f.Chain.Prefix() + "base." + end + backup.NameSuffix
 	}
 	if f.WrittenBytes != 0 {
 		end += fmt.Sprint(".", f.WrittenBytes)
 	}
-	return fmt.Sprintf("%slog.%012d-%s.seg", f.Chain.Prefix(), f.First, end)
+	return f.Chain.SegmentPrefix(f.First) + end + ".seg"
+}
+
+// SegmentPrefix begins the name of each segment of this chain whose first entry has the given index.
+func (c ChainID) SegmentPrefix(first uint64) string {
+	return fmt.Sprintf("%slog.%012d-", c.Prefix(), first)
 }
 
 var namePattern = regexp.MustCompile(`^` + regexp.QuoteMeta(NamePrefix) +
-	`([0-9a-f]+)\.([a-z0-9-]+)\.([0-9a-f]+)\.(?:base\.|log\.(\d+)-)(\d+)\.(\d{8}T\d{6}\.\d{3}Z)\.([0-9a-f]{16}|x)(?:\.(\d+))?\.\w+$`)
+	`([0-9a-f]+)\.([a-z0-9-]+)\.([0-9a-f]+)\.(?:base\.|log\.(\d+)-)(\d+)\.(\d{8}T\d{6}\.\d{3}Z)\.([0-9a-f]{16}|x)` +
+	`(?:-([0-9a-f]{8}))?(?:\.(\d+))?\.\w+$`)
 
 // ParseName is the inverse of File.Name. ok is false for the name of any other file.
 func ParseName(name string) (f File, ok bool) {
@@ -103,6 +114,8 @@ func ParseName(name string) (f File, ok bool) {
 	f.Last, _ = strconv.ParseUint(m[5], 10, 64)
 	f.Time, _ = time.Parse(nameTimeLayout, m[6])
 	f.Sum, _ = strconv.ParseUint(m[7], 16, 64)
-	f.WrittenBytes, _ = strconv.ParseInt(m[8], 10, 64)
+	stamp, _ := strconv.ParseUint(m[8], 16, 32)
+	f.Stamp = uint32(stamp)
+	f.WrittenBytes, _ = strconv.ParseInt(m[9], 10, 64)
 	return f, f.Name() == name && f.First <= f.Last
 }

@@ -15,15 +15,26 @@ type Reached struct {
 	Time  time.Time `json:"time"` // of its last entry
 }
 
-// Replay brings an empty state to the moment of a cut. After an error the state must not be used.
+// Replay brings an empty state to the moment of a cut. After an error the state must not be used. It fails with
+// SNAPSHOT_BAD if the chain has two histories of that moment.
 func (r *Reader) Replay(ctx context.Context, cut Cut, into *fsm.FSM) (Reached, error) {
+	fork, err := r.findFork(ctx, cut.Chain)
+	if err != nil {
+		return Reached{}, err
+	}
+	if fork != nil && fork.precedes(cut) {
+		return Reached{}, fork.err()
+	}
 	if err := r.LoadBase(ctx, cut.Base, into.Store()); err != nil {
 		return Reached{}, err
 	}
-	p := replayer{state: into, time: cut.Base.Time}
-	err := r.eachSegment(ctx, cut.Segments, func(f File, s *fsm.Segment) (bool, error) { return p.apply(f, s, cut.Until) })
+	p := replayer{state: into, base: cut.Base, time: cut.Base.Time}
+	err = r.eachSegment(ctx, cut.Segments, func(f File, s *fsm.Segment) (bool, error) { return p.apply(f, s, cut.Until) })
 	if err != nil {
 		return Reached{}, err
+	}
+	if fork != nil && into.Store().Index() >= fork.index { // the clocks have stepped
+		return Reached{}, fork.err()
 	}
 	if err := checkTimeOfReplay(cut, into.Store().Archive().GetManifest()); err != nil {
 		return Reached{}, err
@@ -42,6 +53,7 @@ func (r *Reader) Replay(ctx context.Context, cut Cut, into *fsm.FSM) (Reached, e
 // replayer applies segments to a state.
 type replayer struct {
 	state *fsm.FSM
+	base  File      // from which the state was loaded
 	time  time.Time // of the last entry
 }
 
@@ -53,6 +65,9 @@ func (p *replayer) reached() Reached {
 // apply applies the entries of a segment that the state lacks, up to a moment or else all. It reports whether it has reached
 // the segment's end, where it compares the hashes.
 func (p *replayer) apply(f File, s *fsm.Segment, until Moment) (atEnd bool, err error) {
+	if err := checkContinues(p.base, f, s); err != nil {
+		return false, err
+	}
 	st := p.state.Store()
 	for _, e := range s.Entries {
 		if e.GetIndex() <= st.Index() {

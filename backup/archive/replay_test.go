@@ -25,6 +25,8 @@ type recorder struct {
 	segment *fsm.Segment
 	hashes  map[uint64]uint64
 	files   []File
+	stamp   uint32 // of the last entry
+	lateUS  int64  // is added to the wall time of each entry
 }
 
 // newRecorder writes a base at index 1.
@@ -45,17 +47,20 @@ func newRecorder(t *testing.T, cluster byte) *recorder {
 // apply applies an entry whose second is its index.
 func (r *recorder) apply(cmd *wire.Command) {
 	index := r.state.Store().Index() + 1
-	data, err := fsm.EncodeEntry(&wire.Entry{TimeUs: index, WallUs: second(int(index)).UnixMicro(), Commands: []*wire.Command{cmd}})
+	data, err := fsm.EncodeEntry(
+		&wire.Entry{TimeUs: index, WallUs: second(int(index)).UnixMicro() + r.lateUS, Commands: []*wire.Command{cmd}},
+	)
 	rig.Must(r.t, err)
 	l := &raft.Log{Index: index, Data: data}
 	r.state.Apply(l)
 	r.segment.Add(l)
+	r.stamp = StampOf(data)
 	r.hashes[index] = r.state.Store().Hash()
 }
 
 func (r *recorder) write(first uint64, content func(io.Writer) error) {
 	st := r.state.Store()
-	f := File{Chain: ChainOf(st.Reader), First: first, Last: st.Index(), Time: second(int(st.Index())), HasSum: true}
+	f := File{Chain: ChainOf(st.Reader), First: first, Last: st.Index(), Time: second(int(st.Index())), HasSum: true, Stamp: r.stamp}
 	var file bytes.Buffer
 	rig.Must(r.t, content(&file))
 	rig.Must(r.t, r.dir.Put(r.t.Context(), f.Name(), &file))

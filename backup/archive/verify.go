@@ -85,6 +85,13 @@ func (v *verifier) addDamage(f File, err error) error {
 }
 
 func (v *verifier) run(ctx context.Context, r *Reader) error {
+	fork, err := r.findFork(ctx, v.chain)
+	if err != nil {
+		return err
+	}
+	if fork != nil {
+		v.addFault(time.Time{}, "%s", wire.AsError(fork.err()).Message)
+	}
 	for rest := *v.chain; len(rest.Bases) > 0; {
 		next := rest.Intervals()[0]
 		done := 1 // of the bases
@@ -106,7 +113,7 @@ func (v *verifier) run(ctx context.Context, r *Reader) error {
 // replay replays an interval, whose first base state has loaded, up to its end or its first damaged segment. It returns
 // how many of the interval's bases it has passed.
 func (v *verifier) replay(ctx context.Context, r *Reader, in Interval, state *fsm.FSM) (bases int, err error) {
-	p := replayer{state: state, time: in.Start().Time}
+	p := replayer{state: state, base: in.Start(), time: in.Start().Time}
 	result := Verified{Chain: v.chain.ID.String(), From: in.Start().Time, FromIndex: in.Start().Last, Reached: p.reached(), Bases: 1}
 	v.replayed = state.Store().Archive()
 	if n := len(v.verified); n > 0 { // the base records from where on the cell has shipped its log

@@ -59,6 +59,8 @@ type Config struct {
 	Log    Log
 	State  State
 	Voters Voters
+	// DataDir is asked once whether it is a copy.
+	DataDir DataDir
 	// OpenTarget returns the target of a policy, with this node's credentials.
 	OpenTarget func(*wire.BackupPolicy) (backup.Target, error)
 	// OpenBase returns the present state as a backup, encrypted as the policy says. The caller closes it. The plain content
@@ -74,6 +76,7 @@ type Config struct {
 type Archiver struct {
 	cfg     *Config
 	backlog *backlog
+	guard   *historyGuard
 	prober  *prober
 	monitor *monitor
 	// Segments and bases have their own connections, so that a long base delays no segment.
@@ -81,12 +84,14 @@ type Archiver struct {
 	terms           atomic.Int32 // the calls of Lead in progress
 }
 
-// New returns an Archiver. It starts no goroutine: see Lead and Probe.
+// New returns an Archiver. If the data directory is a copy, the node must have caught up with its log. New starts no goroutine: see Lead and Probe.
 func New(cfg Config) *Archiver {
+	guard := newHistoryGuard(&cfg)
 	a := &Archiver{
 		cfg:     &cfg,
+		guard:   guard,
 		backlog: &backlog{log: cfg.Log},
-		prober:  &prober{cfg: &cfg, to: newConnection(&cfg, "this node could not write backups if it were the leader")},
+		prober:  &prober{cfg: &cfg, guard: guard, to: newConnection(&cfg, "this node could not write backups if it were the leader")},
 		segments: newConnection(
 			&cfg,
 			"the log is not being backed up",
@@ -102,8 +107,8 @@ func (a *Archiver) Lead(term context.Context) {
 	a.terms.Add(1)
 	defer a.terms.Add(-1)
 	var tasks sync.WaitGroup
-	tasks.Go(func() { (&shipper{cfg: a.cfg, to: a.segments, backlog: a.backlog}).run(term) })
-	tasks.Go(func() { newKeeper(a.cfg, a.bases).run(term) })
+	tasks.Go(func() { (&shipper{cfg: a.cfg, to: a.segments, backlog: a.backlog, guard: a.guard}).run(term) })
+	tasks.Go(func() { newKeeper(a.cfg, a.bases, a.guard).run(term) })
 	tasks.Go(func() { a.monitor.run(term) })
 	tasks.Wait()
 	a.segments.clearProblem()
@@ -161,6 +166,9 @@ func (a *Archiver) Status() admin.BackupStatus {
 		status.Chains = []admin.ChainStatus{chain}
 	}
 	status.Error = a.problem(v.policy)
+	if err := a.guard.halted(v); err != nil && (leads || err != errCopy) {
+		status.Halted, status.Error = true, err.Error()
+	}
 	status.FailingUS = a.monitor.failingFor().Microseconds()
 	describeManifest(&status, v)
 	if why := a.prober.to.problem(v.policy); why != "" {

@@ -23,6 +23,7 @@ const (
 type baseUpload struct {
 	cfg     *Config
 	to      *connection
+	guard   *historyGuard
 	isPaced bool
 
 	bytes atomic.Int64 // that the target has taken
@@ -36,7 +37,7 @@ func (u *baseUpload) run(ctx context.Context) error {
 	if v.progress == nil || v.awaitsManifest() {
 		return nil
 	}
-	if err := u.to.call(ctx, v.policy, func(ctx context.Context, t backup.Target) error { return checkDirectory(ctx, t, v) }); err != nil {
+	if _, err := u.guard.list(ctx, u.to, v, v.chain.Prefix()); err != nil {
 		return err
 	}
 	ctx, cancel := context.WithCancelCause(ctx)
@@ -56,11 +57,12 @@ func (u *baseUpload) run(ctx context.Context) error {
 		return nil
 	}
 	file := archive.File{Chain: v.chain, Last: info.Index, Time: archive.TimeOf(opened.nowUS), Sum: info.Sum, HasSum: true}
+	file.Stamp, _ = u.cfg.stamp(info.Index)
 	go u.watch(ctx, v, cancel)
 	if err := u.to.call(ctx, v.policy, func(ctx context.Context, t backup.Target) error {
 		return u.to.put(ctx, t, file.Name(), io.TeeReader(content, byteCounter{&u.bytes}))
 	}); err != nil {
-		if errors.Is(context.Cause(ctx), errPolicyChanged) {
+		if errors.Is(context.Cause(ctx), errBaseUnwanted) {
 			return nil
 		}
 		return err
@@ -73,19 +75,19 @@ func (u *baseUpload) run(ctx context.Context) error {
 		EntryTimeUs: opened.entryTimeUS,
 	}
 	err = u.cfg.note(ctx, v, &wire.NoteArchive{Kind: &wire.NoteArchive_Base{Base: stored}})
-	if errors.Is(context.Cause(ctx), errPolicyChanged) {
+	if errors.Is(context.Cause(ctx), errBaseUnwanted) {
 		return nil
 	}
 	return err
 }
 
-var errPolicyChanged = errors.New("the target or the keys have changed")
+var errBaseUnwanted = errors.New("the target or the keys have changed, or the backup is halted")
 
-// watch ends the upload if the policy no longer wants it.
+// watch ends the upload if the policy no longer wants it, or if the chain has got another history.
 func (u *baseUpload) watch(ctx context.Context, v view, cancel context.CancelCauseFunc) {
 	for env.Sleep(ctx, u.cfg.Clock, pollEvery) == nil {
-		if u.cfg.view().progress.GetEpoch() != v.progress.GetEpoch() {
-			cancel(errPolicyChanged)
+		if now := u.cfg.view().progress; now.GetEpoch() != v.progress.GetEpoch() || now.GetForeign() != nil {
+			cancel(errBaseUnwanted)
 		}
 	}
 }

@@ -13,10 +13,13 @@ import (
 const flushPoll = 50 * time.Millisecond
 
 // Flush has the leader upload the writes that this node has applied, and returns when they can be restored. It returns
-// UNAVAILABLE if ctx ends first.
+// UNAVAILABLE if ctx ends first, or if the backup is halted.
 func (a *Archiver) Flush(ctx context.Context) error {
 	v := a.cfg.view()
 	for last := v.index; v.progress != nil && !a.hasWritesUpTo(v, last); v = a.cfg.view() {
+		if status := a.Status(); status.Halted {
+			return wire.Errorf(wire.Code_UNAVAILABLE, "the backup lacks the last writes: %s", status.Error)
+		}
 		if v.progress.GetWanted() < last {
 			_ = a.cfg.note(ctx, v, &wire.NoteArchive{Kind: &wire.NoteArchive_Wanted{Wanted: true}}) // the next round repeats it
 		}

@@ -22,8 +22,9 @@ const (
 
 // inspector compares a chain's files with its manifest during one term, and deletes the expired ones.
 type inspector struct {
-	cfg *Config
-	to  *connection
+	cfg   *Config
+	to    *connection
+	guard *historyGuard
 
 	// missesFiles is set if the last inspection has missed a file, which was news.
 	missesFiles bool
@@ -44,6 +45,9 @@ func (in *inspector) inspect(ctx context.Context, v view) (pause time.Duration, 
 		return 0, err
 	}
 	chain := append(chains, &archive.Chain{ID: v.chain})[0]
+	if err := in.guard.check(ctx, v, chain); err != nil {
+		return 0, err
+	}
 	pause, err = in.compare(ctx, v, chain)
 	if in.missesFiles { // an error would bring the next listing forward
 		return pause, err

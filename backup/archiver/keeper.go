@@ -57,8 +57,9 @@ func isBaseDue(v view) bool {
 
 // keeper keeps a chain short and whole during one term: it marks the target, writes the bases, and has the chain inspected.
 type keeper struct {
-	cfg *Config
-	to  *connection
+	cfg   *Config
+	to    *connection
+	guard *historyGuard
 
 	inspector inspector
 	inspected *wire.BackupPolicy // under which the chain was last inspected
@@ -67,8 +68,8 @@ type keeper struct {
 	hurries bool
 }
 
-func newKeeper(cfg *Config, to *connection) *keeper {
-	return &keeper{cfg: cfg, to: to, inspector: inspector{cfg: cfg, to: to}}
+func newKeeper(cfg *Config, to *connection, guard *historyGuard) *keeper {
+	return &keeper{cfg: cfg, to: to, guard: guard, inspector: inspector{cfg: cfg, to: to, guard: guard}}
 }
 
 func (k *keeper) run(term context.Context) {
@@ -87,6 +88,9 @@ func (k *keeper) run(term context.Context) {
 
 // keep inspects the chain even if a base has failed: a full target gets space that way.
 func (k *keeper) keep(ctx context.Context, v view) (err error) {
+	if k.guard.halted(v) != nil { // the shipper reports that
+		return nil
+	}
 	if v.progress != nil && v.awaitsManifest() {
 		if err := k.beginManifest(ctx, v); err != nil {
 			return err
@@ -94,7 +98,7 @@ func (k *keeper) keep(ctx context.Context, v view) (err error) {
 		v = k.cfg.view()
 	}
 	if v.progress != nil && isBaseDue(v) {
-		err = (&baseUpload{cfg: k.cfg, to: k.to, isPaced: !k.hurries}).run(ctx)
+		err = (&baseUpload{cfg: k.cfg, to: k.to, guard: k.guard, isPaced: !k.hurries}).run(ctx)
 		k.hurries = err != nil && (k.hurries || wire.CodeOf(err) == wire.Code_DEADLINE_EXCEEDED)
 		v = k.cfg.view()
 	}
@@ -122,6 +126,10 @@ func (k *keeper) beginManifest(ctx context.Context, v view) error {
 	}); err != nil {
 		return err
 	}
-	m := append(chains, &archive.Chain{})[0].DescribeFiles(v.nowUS, v.entryTimeUS)
+	chain := append(chains, &archive.Chain{})[0]
+	if err := k.guard.check(ctx, v, chain); err != nil {
+		return err
+	}
+	m := chain.DescribeFiles(v.nowUS, v.entryTimeUS)
 	return k.cfg.note(ctx, v, &wire.NoteArchive{Kind: &wire.NoteArchive_Manifest{Manifest: m}})
 }

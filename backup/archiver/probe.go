@@ -28,16 +28,21 @@ const (
 
 // prober finds out whether this node could write the archive, before it becomes the leader.
 type prober struct {
-	cfg *Config
-	to  *connection
+	cfg   *Config
+	to    *connection
+	guard *historyGuard
 }
 
 func (p *prober) run(ctx context.Context) {
 	var probed view
 	var due time.Duration
+	var wasCopy bool
 	for env.Sleep(ctx, p.cfg.Clock, probePoll) == nil {
 		v := p.cfg.view()
 		isSame := v.progress.GetEpoch() == probed.progress.GetEpoch() && v.progress.NeedsBase() == probed.progress.NeedsBase()
+		if isCopy := p.guard.mayBeCopy(v); isCopy != wasCopy {
+			wasCopy, due = isCopy, 0
+		}
 		if v.progress == nil || isSame && p.cfg.Clock.Now() < due {
 			continue
 		}
@@ -53,7 +58,10 @@ func (p *prober) probeOnce(ctx context.Context, v view) error {
 	if v.progress == nil {
 		return errors.New("the policy has no target")
 	}
-	err := p.to.call(ctx, v.policy, func(ctx context.Context, t backup.Target) error { return probe(ctx, t, v, p.cfg.Name) })
+	err := errCopy
+	if !p.guard.mayBeCopy(v) {
+		err = p.to.call(ctx, v.policy, func(ctx context.Context, t backup.Target) error { return probe(ctx, t, v, p.cfg.Name) })
+	}
 	p.to.report(ctx, v.policy, err)
 	return err
 }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -25,6 +26,8 @@ const (
 	earlyShipBytes = fsm.SegmentBytes / 2
 	// shipRetry is the pause after a failure.
 	shipRetry = 3 * time.Second
+	// idleCheckEvery is how often the shipper looks for another history while it uploads nothing.
+	idleCheckEvery = 45 * time.Second
 )
 
 // shipper uploads the log during one term.
@@ -35,10 +38,17 @@ type shipper struct {
 	cfg     *Config
 	to      *connection
 	backlog *backlog
+	guard   *historyGuard
 
 	period   time.Time // the last multiple of the interval that needs no further segment
 	logBytes uint64    // Log.LogBytes at the last segment
 	copied   uint64    // the version of the last manifest that was copied to the target
+
+	// checked is the epoch for which the whole chain was last listed, and checkAt the time of the next listing by the node's
+	// clock. newest is the first index of the newest segment in the last listing.
+	checked uint64
+	checkAt time.Duration
+	newest  uint64
 }
 
 func (s *shipper) run(term context.Context) {
@@ -55,8 +65,16 @@ func (s *shipper) run(term context.Context) {
 }
 
 func (s *shipper) shipIfDue(ctx context.Context, v view) error {
+	if err := s.guard.halted(v); err != nil {
+		return err
+	}
 	if v.progress == nil || v.awaitsManifest() {
 		return nil
+	}
+	if v.manifest.GetVersion() > s.copied || s.cfg.Clock.Now() >= s.checkAt {
+		if err := s.checkHistory(ctx, v); err != nil {
+			return err
+		}
 	}
 	if err := s.copyManifest(ctx, v); err != nil {
 		return err
@@ -83,6 +101,9 @@ func (s *shipper) ship(ctx context.Context) error {
 	}
 	v := s.cfg.view()
 	for shipped := v.progress.GetIndex(); v.progress != nil && !v.awaitsManifest() && shipped < v.index; {
+		if err := s.checkHistory(ctx, v); err != nil { // before a gap, which would skip the other history
+			return err
+		}
 		segment, err := s.readSegment(v, shipped+1)
 		if errors.Is(err, raft.ErrLogNotFound) {
 			return s.cfg.noteGap(ctx, v, "the log was trimmed before it was shipped")
@@ -102,6 +123,34 @@ func (s *shipper) ship(ctx context.Context) error {
 		}
 	}
 	return nil
+}
+
+// checkHistory fails if the chain has another history. That history's first segment begins where one of this history does, so
+// a listing of the chain's end suffices if the listing before has found no fault.
+func (s *shipper) checkHistory(ctx context.Context, v view) (err error) {
+	chain := &archive.Chain{}
+	if s.checked == v.progress.GetEpoch() {
+		next := s.cfg.view().progress.GetIndex() + 1
+		chain, err = s.guard.list(ctx, s.to, v, commonPrefix(v.chain.SegmentPrefix(s.newest), v.chain.SegmentPrefix(next)))
+	}
+	if err == nil && len(chain.Segments) == 0 { // another history's retention may have deleted them
+		chain, err = s.guard.list(ctx, s.to, v, v.chain.Prefix())
+	}
+	if err != nil {
+		return err
+	}
+	s.checked, s.checkAt = v.progress.GetEpoch(), s.cfg.Clock.Now()+idleCheckEvery
+	if n := len(chain.Segments); n > 0 {
+		s.newest = chain.Segments[n-1].First
+	}
+	return nil
+}
+
+func commonPrefix(a, b string) string {
+	for !strings.HasPrefix(b, a) {
+		a = a[:len(a)-1]
+	}
+	return a
 }
 
 // copyManifest uploads the manifest of v, if it has changed. It precedes each segment, so that a reader who has a
@@ -170,6 +219,7 @@ func (s *shipper) upload(ctx context.Context, v view, segment *fsm.Segment) erro
 		Time:  archive.TimeOf(s.endTimeUS(v, segment)),
 	}
 	file.Sum, file.HasSum = v.sum, file.Last == v.index || !v.hasCells
+	file.Stamp, _ = s.cfg.stamp(file.Last)
 	file.WrittenBytes = int64(content.Len())
 	if err := s.store(ctx, v, file.Name(), content.Bytes()); err != nil {
 		return err

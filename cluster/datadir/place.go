@@ -18,6 +18,8 @@ type placeData struct {
 	Boot   string `json:"boot"`
 	Device uint64 `json:"device"`
 	Inode  uint64 `json:"inode"`
+	// IsCopy is set from a change of the inode until DirLock.ConfirmOriginal.
+	IsCopy bool `json:"copy,omitempty"`
 }
 
 // Place identifies the lock file that this process holds: its device, its inode and the kernel's boot id. The kernel
@@ -69,12 +71,38 @@ func (l *DirLock) RecordPlace() error {
 	if err != nil {
 		return err
 	}
-	next := placeData{Boot: now.GetBoot(), Device: now.GetDevice(), Inode: now.GetInode()}
 	var last placeData
-	if found, err := readJSON(l.dir, placeFile, &last); err == nil && found && last == next {
+	found, err := readJSON(l.dir, placeFile, &last)
+	found = found && err == nil
+	next := placeData{Boot: now.GetBoot(), Device: now.GetDevice(), Inode: now.GetInode()}
+	next.IsCopy = found && (last.IsCopy || now.GetLocal() && last.Inode != next.Inode)
+	if found && last == next {
 		return nil
 	}
-	if err := writeJSON(l.dir, placeFile, next); err != nil {
+	return l.writePlace(next)
+}
+
+// IsCopy reports whether a RecordPlace since the last ConfirmOriginal has found the lock file at another inode. Unlike
+// WasCopied it ignores the device, which changes when a volume is attached anew, and file systems that may be shared, whose
+// inode numbers can change with each mount. No method detects a copy of a whole disk.
+func (l *DirLock) IsCopy() bool {
+	var last placeData
+	_, err := readJSON(l.dir, placeFile, &last)
+	return err == nil && last.IsCopy
+}
+
+// ConfirmOriginal makes IsCopy report false, until the directory is copied again. Call it after RecordPlace.
+func (l *DirLock) ConfirmOriginal() error {
+	var last placeData
+	if _, err := readJSON(l.dir, placeFile, &last); err != nil {
+		return err
+	}
+	last.IsCopy = false
+	return l.writePlace(last)
+}
+
+func (l *DirLock) writePlace(p placeData) error {
+	if err := writeJSON(l.dir, placeFile, p); err != nil {
 		return wire.Errorf(wire.Code_UNAVAILABLE, "the data directory %s cannot be written: %w", l.dir, err)
 	}
 	return nil

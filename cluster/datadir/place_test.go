@@ -7,6 +7,8 @@ import (
 	"testing"
 
 	"google.golang.org/protobuf/proto"
+
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 // TestPlaceTellsACopy: the place of a directory is the same for each process that
@@ -68,5 +70,34 @@ func TestPlaceTellsACopy(t *testing.T) {
 	}
 	if copied, err := third.WasCopied(); err != nil || !copied {
 		t.Errorf("with an unreadable place, it is no copy: %v", err)
+	}
+}
+
+func TestCopyStaysOneUntilItIsConfirmed(t *testing.T) {
+	l, err := LockDir(t.TempDir())
+	rig.Must(t, err)
+	defer l.Close()
+	now, err := l.Place()
+	rig.Must(t, err)
+	if !now.GetLocal() {
+		t.Skip("the inodes of this file system prove nothing")
+	}
+	isCopyAfterStart := func() bool {
+		rig.Must(t, l.RecordPlace())
+		return l.IsCopy()
+	}
+	rig.Must(t, l.writePlace(placeData{Boot: now.GetBoot(), Device: now.GetDevice() + 1, Inode: now.GetInode()}))
+	if isCopyAfterStart() {
+		t.Error("a volume that was attached anew is a copy")
+	}
+	rig.Must(t, l.writePlace(placeData{Boot: now.GetBoot(), Device: now.GetDevice(), Inode: now.GetInode() + 1}))
+	for start := range 2 {
+		if !isCopyAfterStart() {
+			t.Errorf("at its start %d, a copy is none", start)
+		}
+	}
+	rig.Must(t, l.ConfirmOriginal())
+	if isCopyAfterStart() {
+		t.Error("a confirmed directory is a copy")
 	}
 }

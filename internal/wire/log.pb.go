@@ -11627,8 +11627,11 @@ type ArchiveProgress struct {
 	// Nothing is uploaded until the leader has marked the target, and has committed a manifest.
 	Manifest       *ArchiveManifest `protobuf:"bytes,13,opt,name=manifest,proto3" json:"manifest,omitempty"`
 	InheritsTarget bool             `protobuf:"varint,14,opt,name=inherits_target,json=inheritsTarget,proto3" json:"inherits_target,omitempty"` // a restore or a recovery has taken the target over, so it should have the mark already
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// A file of another history that a leader has found in the chain. While it is set, nothing is uploaded or deleted.
+	Foreign       *ArchivedFile `protobuf:"bytes,15,opt,name=foreign,proto3" json:"foreign,omitempty"`
+	Resumed       uint64        `protobuf:"varint,16,opt,name=resumed,proto3" json:"resumed,omitempty"` // the index at which an operator last stated that the cell's nodes are no copies
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ArchiveProgress) Reset() {
@@ -11752,6 +11755,20 @@ func (x *ArchiveProgress) GetInheritsTarget() bool {
 		return x.InheritsTarget
 	}
 	return false
+}
+
+func (x *ArchiveProgress) GetForeign() *ArchivedFile {
+	if x != nil {
+		return x.Foreign
+	}
+	return nil
+}
+
+func (x *ArchiveProgress) GetResumed() uint64 {
+	if x != nil {
+		return x.Resumed
+	}
+	return 0
 }
 
 // ArchiveManifest records what a cell has uploaded to its target. Its lists are bounded, and begin with the oldest element.
@@ -12137,6 +12154,8 @@ type NoteArchive struct {
 	//	*NoteArchive_Inspection
 	//	*NoteArchive_BaseWanted
 	//	*NoteArchive_FollowClocks
+	//	*NoteArchive_Foreign
+	//	*NoteArchive_Resume
 	Kind          isNoteArchive_Kind `protobuf_oneof:"kind"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -12253,6 +12272,24 @@ func (x *NoteArchive) GetFollowClocks() bool {
 	return false
 }
 
+func (x *NoteArchive) GetForeign() *ArchivedFile {
+	if x != nil {
+		if x, ok := x.Kind.(*NoteArchive_Foreign); ok {
+			return x.Foreign
+		}
+	}
+	return nil
+}
+
+func (x *NoteArchive) GetResume() bool {
+	if x != nil {
+		if x, ok := x.Kind.(*NoteArchive_Resume); ok {
+			return x.Resume
+		}
+	}
+	return false
+}
+
 type isNoteArchive_Kind interface {
 	isNoteArchive_Kind()
 }
@@ -12289,6 +12326,14 @@ type NoteArchive_FollowClocks struct {
 	FollowClocks bool `protobuf:"varint,9,opt,name=follow_clocks,json=followClocks,proto3,oneof"` // the voters' clocks have differed from the archive's time for ClockStepConfirmedAfter
 }
 
+type NoteArchive_Foreign struct {
+	Foreign *ArchivedFile `protobuf:"bytes,10,opt,name=foreign,proto3,oneof"` // the chain has this file of another history
+}
+
+type NoteArchive_Resume struct {
+	Resume bool `protobuf:"varint,11,opt,name=resume,proto3,oneof"` // nodes whose data directories were copied or moved may upload; refused after foreign
+}
+
 func (*NoteArchive_Segment) isNoteArchive_Kind() {}
 
 func (*NoteArchive_Base) isNoteArchive_Kind() {}
@@ -12304,6 +12349,10 @@ func (*NoteArchive_Inspection) isNoteArchive_Kind() {}
 func (*NoteArchive_BaseWanted) isNoteArchive_Kind() {}
 
 func (*NoteArchive_FollowClocks) isNoteArchive_Kind() {}
+
+func (*NoteArchive_Foreign) isNoteArchive_Kind() {}
+
+func (*NoteArchive_Resume) isNoteArchive_Kind() {}
 
 type ArchivedFile struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -19523,7 +19572,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"needs_keys\x18\x02 \x01(\bR\tneedsKeys\"r\n" +
 	"\x0fSetBackupPolicy\x123\n" +
 	"\x06policy\x18\x01 \x01(\v2\x1b.baton.wire.v1.BackupPolicyR\x06policy\x12*\n" +
-	"\x05maker\x18\x02 \x01(\v2\x14.baton.wire.v1.MakerR\x05maker\"\xca\x03\n" +
+	"\x05maker\x18\x02 \x01(\v2\x14.baton.wire.v1.MakerR\x05maker\"\x9b\x04\n" +
 	"\x0fArchiveProgress\x12\x14\n" +
 	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x12\x14\n" +
 	"\x05start\x18\x02 \x01(\x04R\x05start\x12\x14\n" +
@@ -19542,7 +19591,9 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x04gaps\x18\v \x01(\x04R\x04gaps\x12\x1e\n" +
 	"\vgap_unix_us\x18\f \x01(\x03R\tgapUnixUs\x12:\n" +
 	"\bmanifest\x18\r \x01(\v2\x1e.baton.wire.v1.ArchiveManifestR\bmanifest\x12'\n" +
-	"\x0finherits_target\x18\x0e \x01(\bR\x0einheritsTarget\"\xc5\x02\n" +
+	"\x0finherits_target\x18\x0e \x01(\bR\x0einheritsTarget\x125\n" +
+	"\aforeign\x18\x0f \x01(\v2\x1b.baton.wire.v1.ArchivedFileR\aforeign\x12\x18\n" +
+	"\aresumed\x18\x10 \x01(\x04R\aresumed\"\xc5\x02\n" +
 	"\x0fArchiveManifest\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\x04R\aversion\x121\n" +
 	"\x05bases\x18\x02 \x03(\v2\x1b.baton.wire.v1.ArchivedFileR\x05bases\x12/\n" +
@@ -19580,7 +19631,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"needs_base\x18\x03 \x01(\bR\tneedsBase\x12.\n" +
 	"\x13unprotected_unix_us\x18\x04 \x01(\x03R\x11unprotectedUnixUs\x12\x16\n" +
 	"\x06pruned\x18\x05 \x01(\x04R\x06pruned\x12\x14\n" +
-	"\x05bytes\x18\x06 \x01(\x04R\x05bytes\"\x9c\x03\n" +
+	"\x05bytes\x18\x06 \x01(\x04R\x05bytes\"\xef\x03\n" +
 	"\vNoteArchive\x12\x14\n" +
 	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x127\n" +
 	"\asegment\x18\x02 \x01(\v2\x1b.baton.wire.v1.ArchivedFileH\x00R\asegment\x121\n" +
@@ -19593,7 +19644,10 @@ const file_wire_log_proto_rawDesc = "" +
 	"inspection\x12!\n" +
 	"\vbase_wanted\x18\b \x01(\bH\x00R\n" +
 	"baseWanted\x12%\n" +
-	"\rfollow_clocks\x18\t \x01(\bH\x00R\ffollowClocksB\x06\n" +
+	"\rfollow_clocks\x18\t \x01(\bH\x00R\ffollowClocks\x127\n" +
+	"\aforeign\x18\n" +
+	" \x01(\v2\x1b.baton.wire.v1.ArchivedFileH\x00R\aforeign\x12\x18\n" +
+	"\x06resume\x18\v \x01(\bH\x00R\x06resumeB\x06\n" +
 	"\x04kind\"\x8b\x01\n" +
 	"\fArchivedFile\x12\x14\n" +
 	"\x05first\x18\x01 \x01(\x04R\x05first\x12\x12\n" +
@@ -20762,134 +20816,136 @@ var file_wire_log_proto_depIdxs = []int32{
 	131, // 228: baton.wire.v1.SetBackupPolicy.policy:type_name -> baton.wire.v1.BackupPolicy
 	126, // 229: baton.wire.v1.SetBackupPolicy.maker:type_name -> baton.wire.v1.Maker
 	136, // 230: baton.wire.v1.ArchiveProgress.manifest:type_name -> baton.wire.v1.ArchiveManifest
-	142, // 231: baton.wire.v1.ArchiveManifest.bases:type_name -> baton.wire.v1.ArchivedFile
-	142, // 232: baton.wire.v1.ArchiveManifest.runs:type_name -> baton.wire.v1.ArchivedFile
-	137, // 233: baton.wire.v1.ArchiveManifest.losses:type_name -> baton.wire.v1.ArchiveSpan
-	138, // 234: baton.wire.v1.ArchiveManifest.clock:type_name -> baton.wire.v1.ArchiveClock
-	139, // 235: baton.wire.v1.ArchiveClock.doubts:type_name -> baton.wire.v1.TimeDoubt
-	139, // 236: baton.wire.v1.ArchiveClock.open:type_name -> baton.wire.v1.TimeDoubt
-	137, // 237: baton.wire.v1.ArchiveInspection.losses:type_name -> baton.wire.v1.ArchiveSpan
-	142, // 238: baton.wire.v1.NoteArchive.segment:type_name -> baton.wire.v1.ArchivedFile
-	142, // 239: baton.wire.v1.NoteArchive.base:type_name -> baton.wire.v1.ArchivedFile
-	136, // 240: baton.wire.v1.NoteArchive.manifest:type_name -> baton.wire.v1.ArchiveManifest
-	140, // 241: baton.wire.v1.NoteArchive.inspection:type_name -> baton.wire.v1.ArchiveInspection
-	144, // 242: baton.wire.v1.SegmentRecord.begin:type_name -> baton.wire.v1.SegmentBegin
-	145, // 243: baton.wire.v1.SegmentRecord.entry:type_name -> baton.wire.v1.SegmentEntry
-	146, // 244: baton.wire.v1.SegmentRecord.end:type_name -> baton.wire.v1.SegmentEnd
-	127, // 245: baton.wire.v1.SetTrust.trust:type_name -> baton.wire.v1.Trust
-	148, // 246: baton.wire.v1.SetTrust.lock_out:type_name -> baton.wire.v1.LockOut
-	103, // 247: baton.wire.v1.LockOut.keys:type_name -> baton.wire.v1.RotateKeys
-	117, // 248: baton.wire.v1.LockOut.access:type_name -> baton.wire.v1.AccessRules
-	18,  // 249: baton.wire.v1.NoteRun.owner:type_name -> baton.wire.v1.Owner
-	220, // 250: baton.wire.v1.Suspects.runs:type_name -> baton.wire.v1.Suspects.Run
-	18,  // 251: baton.wire.v1.ClusterRow.low_disks:type_name -> baton.wire.v1.Owner
-	161, // 252: baton.wire.v1.ClusterRow.keys:type_name -> baton.wire.v1.KeyGeneration
-	158, // 253: baton.wire.v1.ClusterRow.acts:type_name -> baton.wire.v1.OperatorAct
-	120, // 254: baton.wire.v1.ClusterRow.identity_quota:type_name -> baton.wire.v1.Quota
-	120, // 255: baton.wire.v1.ClusterRow.address_quota:type_name -> baton.wire.v1.Quota
-	156, // 256: baton.wire.v1.ClusterRow.wall_clock:type_name -> baton.wire.v1.WallClock
-	119, // 257: baton.wire.v1.ClusterRow.tuning:type_name -> baton.wire.v1.Tuning
-	117, // 258: baton.wire.v1.ClusterRow.access:type_name -> baton.wire.v1.AccessRules
-	157, // 259: baton.wire.v1.WallClock.jumps:type_name -> baton.wire.v1.TimeJump
-	160, // 260: baton.wire.v1.JoinToken.uses:type_name -> baton.wire.v1.JoinTokenUse
-	19,  // 261: baton.wire.v1.WorkerRow.endpoint:type_name -> baton.wire.v1.Endpoint
-	0,   // 262: baton.wire.v1.WorkerRow.state:type_name -> baton.wire.v1.WorkerState
-	23,  // 263: baton.wire.v1.WorkerRow.place:type_name -> baton.wire.v1.Place
-	38,  // 264: baton.wire.v1.CachedReply.reply:type_name -> baton.wire.v1.Reply
-	164, // 265: baton.wire.v1.ClientWindow.replies:type_name -> baton.wire.v1.CachedReply
-	18,  // 266: baton.wire.v1.OwnerChange.owner:type_name -> baton.wire.v1.Owner
-	18,  // 267: baton.wire.v1.SessionRow.owner:type_name -> baton.wire.v1.Owner
-	163, // 268: baton.wire.v1.SessionRow.attachments:type_name -> baton.wire.v1.Attachment
-	31,  // 269: baton.wire.v1.SessionRow.state:type_name -> baton.wire.v1.Change
-	165, // 270: baton.wire.v1.SessionRow.clients:type_name -> baton.wire.v1.ClientWindow
-	166, // 271: baton.wire.v1.SessionRow.outbox:type_name -> baton.wire.v1.Push
-	167, // 272: baton.wire.v1.SessionRow.history:type_name -> baton.wire.v1.OwnerChange
-	55,  // 273: baton.wire.v1.SessionRow.timers:type_name -> baton.wire.v1.Timer
-	52,  // 274: baton.wire.v1.SessionRow.members:type_name -> baton.wire.v1.Member
-	17,  // 275: baton.wire.v1.SessionRow.expulsions:type_name -> baton.wire.v1.Expulsions
-	44,  // 276: baton.wire.v1.SessionRow.listing:type_name -> baton.wire.v1.Listing
-	32,  // 277: baton.wire.v1.SessionRow.collections:type_name -> baton.wire.v1.Collection
-	18,  // 278: baton.wire.v1.Migration.source:type_name -> baton.wire.v1.Owner
-	18,  // 279: baton.wire.v1.Migration.target:type_name -> baton.wire.v1.Owner
-	10,  // 280: baton.wire.v1.Migration.phase:type_name -> baton.wire.v1.Phase
-	2,   // 281: baton.wire.v1.Migration.reason:type_name -> baton.wire.v1.Reason
-	84,  // 282: baton.wire.v1.Migration.metadata:type_name -> baton.wire.v1.Label
-	4,   // 283: baton.wire.v1.Job.kind:type_name -> baton.wire.v1.JobKind
-	5,   // 284: baton.wire.v1.Job.state:type_name -> baton.wire.v1.JobState
-	98,  // 285: baton.wire.v1.Job.pace:type_name -> baton.wire.v1.Pace
-	6,   // 286: baton.wire.v1.Job.placement:type_name -> baton.wire.v1.Placement
-	221, // 287: baton.wire.v1.Job.code:type_name -> baton.wire.v1.Code
-	171, // 288: baton.wire.v1.Job.pauses:type_name -> baton.wire.v1.PauseBucket
-	99,  // 289: baton.wire.v1.Job.plan:type_name -> baton.wire.v1.PlannedMove
-	18,  // 290: baton.wire.v1.Job.targets:type_name -> baton.wire.v1.Owner
-	221, // 291: baton.wire.v1.Closed.why:type_name -> baton.wire.v1.Code
-	176, // 292: baton.wire.v1.SnapshotRecord.begin:type_name -> baton.wire.v1.SnapshotBegin
-	174, // 293: baton.wire.v1.SnapshotRecord.row:type_name -> baton.wire.v1.Row
-	121, // 294: baton.wire.v1.SnapshotRecord.key_quota:type_name -> baton.wire.v1.KeyQuota
-	114, // 295: baton.wire.v1.SnapshotRecord.key_writer:type_name -> baton.wire.v1.KeyWriter
-	112, // 296: baton.wire.v1.SnapshotRecord.key_history:type_name -> baton.wire.v1.KeyHistory
-	111, // 297: baton.wire.v1.SnapshotRecord.key:type_name -> baton.wire.v1.KeyRow
-	177, // 298: baton.wire.v1.SnapshotRecord.end:type_name -> baton.wire.v1.SnapshotEnd
-	11,  // 299: baton.wire.v1.CellMember.state:type_name -> baton.wire.v1.CellState
-	180, // 300: baton.wire.v1.CellList.members:type_name -> baton.wire.v1.CellMember
-	178, // 301: baton.wire.v1.CellRecord.slots:type_name -> baton.wire.v1.SlotRange
-	179, // 302: baton.wire.v1.CellRecord.outgoing:type_name -> baton.wire.v1.Handoff
-	179, // 303: baton.wire.v1.CellRecord.incoming:type_name -> baton.wire.v1.Handoff
-	181, // 304: baton.wire.v1.CellRecord.cells:type_name -> baton.wire.v1.CellList
-	178, // 305: baton.wire.v1.CellRecord.given:type_name -> baton.wire.v1.SlotRange
-	187, // 306: baton.wire.v1.CellRecord.received:type_name -> baton.wire.v1.CellLink
-	162, // 307: baton.wire.v1.CellRecord.workers:type_name -> baton.wire.v1.WorkerRow
-	183, // 308: baton.wire.v1.CellRecord.settings:type_name -> baton.wire.v1.Settings
-	161, // 309: baton.wire.v1.Settings.keys:type_name -> baton.wire.v1.KeyGeneration
-	124, // 310: baton.wire.v1.Settings.api_tokens:type_name -> baton.wire.v1.APIToken
-	127, // 311: baton.wire.v1.Settings.trust:type_name -> baton.wire.v1.Trust
-	120, // 312: baton.wire.v1.Settings.identity_quota:type_name -> baton.wire.v1.Quota
-	120, // 313: baton.wire.v1.Settings.address_quota:type_name -> baton.wire.v1.Quota
-	121, // 314: baton.wire.v1.Settings.key_quotas:type_name -> baton.wire.v1.KeyQuota
-	119, // 315: baton.wire.v1.Settings.tuning:type_name -> baton.wire.v1.Tuning
-	117, // 316: baton.wire.v1.Settings.access:type_name -> baton.wire.v1.AccessRules
-	131, // 317: baton.wire.v1.Settings.backup_policy:type_name -> baton.wire.v1.BackupPolicy
-	173, // 318: baton.wire.v1.RevocationRange.revocations:type_name -> baton.wire.v1.Revocation
-	182, // 319: baton.wire.v1.CellRow.record:type_name -> baton.wire.v1.CellRecord
-	207, // 320: baton.wire.v1.CellRow.ceded:type_name -> baton.wire.v1.OwnSlots
-	186, // 321: baton.wire.v1.CellRow.recovery:type_name -> baton.wire.v1.CellRecovery
-	188, // 322: baton.wire.v1.CellLink.batch:type_name -> baton.wire.v1.MessageRef
-	189, // 323: baton.wire.v1.CellLink.receipts:type_name -> baton.wire.v1.Receipt
-	221, // 324: baton.wire.v1.Receipt.code:type_name -> baton.wire.v1.Code
-	50,  // 325: baton.wire.v1.Parcel.inbox:type_name -> baton.wire.v1.Message
-	50,  // 326: baton.wire.v1.Parcel.outgoing:type_name -> baton.wire.v1.Message
-	173, // 327: baton.wire.v1.Parcel.revocations:type_name -> baton.wire.v1.Revocation
-	18,  // 328: baton.wire.v1.Parcel.target:type_name -> baton.wire.v1.Owner
-	174, // 329: baton.wire.v1.ParcelPage.rows:type_name -> baton.wire.v1.Row
-	174, // 330: baton.wire.v1.ItemPiece.rows:type_name -> baton.wire.v1.Row
-	179, // 331: baton.wire.v1.CopyItems.handoff:type_name -> baton.wire.v1.Handoff
-	179, // 332: baton.wire.v1.ExportUnowned.handoff:type_name -> baton.wire.v1.Handoff
-	11,  // 333: baton.wire.v1.SetCellState.state:type_name -> baton.wire.v1.CellState
-	182, // 334: baton.wire.v1.CopyRoster.records:type_name -> baton.wire.v1.CellRecord
-	184, // 335: baton.wire.v1.CopyRoster.revocations:type_name -> baton.wire.v1.RevocationRange
-	179, // 336: baton.wire.v1.ExpectSlots.handoff:type_name -> baton.wire.v1.Handoff
-	179, // 337: baton.wire.v1.OfferSlots.handoff:type_name -> baton.wire.v1.Handoff
-	179, // 338: baton.wire.v1.ImportSessions.handoff:type_name -> baton.wire.v1.Handoff
-	195, // 339: baton.wire.v1.ImportSessions.roster:type_name -> baton.wire.v1.CellVersion
-	190, // 340: baton.wire.v1.ImportSessions.parcels:type_name -> baton.wire.v1.Parcel
-	191, // 341: baton.wire.v1.ImportSessions.pages:type_name -> baton.wire.v1.ParcelPage
-	174, // 342: baton.wire.v1.ImportSessions.rows:type_name -> baton.wire.v1.Row
-	173, // 343: baton.wire.v1.ImportSessions.revocations:type_name -> baton.wire.v1.Revocation
-	192, // 344: baton.wire.v1.ImportSessions.pieces:type_name -> baton.wire.v1.ItemPiece
-	179, // 345: baton.wire.v1.CedeSlots.handoff:type_name -> baton.wire.v1.Handoff
-	179, // 346: baton.wire.v1.OwnSlots.handoff:type_name -> baton.wire.v1.Handoff
-	179, // 347: baton.wire.v1.ForgetSlots.handoff:type_name -> baton.wire.v1.Handoff
-	50,  // 348: baton.wire.v1.DeliverMessages.messages:type_name -> baton.wire.v1.Message
-	189, // 349: baton.wire.v1.SettleMessages.receipts:type_name -> baton.wire.v1.Receipt
-	182, // 350: baton.wire.v1.CellReport.record:type_name -> baton.wire.v1.CellRecord
-	187, // 351: baton.wire.v1.CellReport.link:type_name -> baton.wire.v1.CellLink
-	213, // 352: baton.wire.v1.ReconcileCell.reports:type_name -> baton.wire.v1.CellReport
-	182, // 353: baton.wire.v1.ReconcileCell.former:type_name -> baton.wire.v1.CellRecord
-	354, // [354:354] is the sub-list for method output_type
-	354, // [354:354] is the sub-list for method input_type
-	354, // [354:354] is the sub-list for extension type_name
-	354, // [354:354] is the sub-list for extension extendee
-	0,   // [0:354] is the sub-list for field type_name
+	142, // 231: baton.wire.v1.ArchiveProgress.foreign:type_name -> baton.wire.v1.ArchivedFile
+	142, // 232: baton.wire.v1.ArchiveManifest.bases:type_name -> baton.wire.v1.ArchivedFile
+	142, // 233: baton.wire.v1.ArchiveManifest.runs:type_name -> baton.wire.v1.ArchivedFile
+	137, // 234: baton.wire.v1.ArchiveManifest.losses:type_name -> baton.wire.v1.ArchiveSpan
+	138, // 235: baton.wire.v1.ArchiveManifest.clock:type_name -> baton.wire.v1.ArchiveClock
+	139, // 236: baton.wire.v1.ArchiveClock.doubts:type_name -> baton.wire.v1.TimeDoubt
+	139, // 237: baton.wire.v1.ArchiveClock.open:type_name -> baton.wire.v1.TimeDoubt
+	137, // 238: baton.wire.v1.ArchiveInspection.losses:type_name -> baton.wire.v1.ArchiveSpan
+	142, // 239: baton.wire.v1.NoteArchive.segment:type_name -> baton.wire.v1.ArchivedFile
+	142, // 240: baton.wire.v1.NoteArchive.base:type_name -> baton.wire.v1.ArchivedFile
+	136, // 241: baton.wire.v1.NoteArchive.manifest:type_name -> baton.wire.v1.ArchiveManifest
+	140, // 242: baton.wire.v1.NoteArchive.inspection:type_name -> baton.wire.v1.ArchiveInspection
+	142, // 243: baton.wire.v1.NoteArchive.foreign:type_name -> baton.wire.v1.ArchivedFile
+	144, // 244: baton.wire.v1.SegmentRecord.begin:type_name -> baton.wire.v1.SegmentBegin
+	145, // 245: baton.wire.v1.SegmentRecord.entry:type_name -> baton.wire.v1.SegmentEntry
+	146, // 246: baton.wire.v1.SegmentRecord.end:type_name -> baton.wire.v1.SegmentEnd
+	127, // 247: baton.wire.v1.SetTrust.trust:type_name -> baton.wire.v1.Trust
+	148, // 248: baton.wire.v1.SetTrust.lock_out:type_name -> baton.wire.v1.LockOut
+	103, // 249: baton.wire.v1.LockOut.keys:type_name -> baton.wire.v1.RotateKeys
+	117, // 250: baton.wire.v1.LockOut.access:type_name -> baton.wire.v1.AccessRules
+	18,  // 251: baton.wire.v1.NoteRun.owner:type_name -> baton.wire.v1.Owner
+	220, // 252: baton.wire.v1.Suspects.runs:type_name -> baton.wire.v1.Suspects.Run
+	18,  // 253: baton.wire.v1.ClusterRow.low_disks:type_name -> baton.wire.v1.Owner
+	161, // 254: baton.wire.v1.ClusterRow.keys:type_name -> baton.wire.v1.KeyGeneration
+	158, // 255: baton.wire.v1.ClusterRow.acts:type_name -> baton.wire.v1.OperatorAct
+	120, // 256: baton.wire.v1.ClusterRow.identity_quota:type_name -> baton.wire.v1.Quota
+	120, // 257: baton.wire.v1.ClusterRow.address_quota:type_name -> baton.wire.v1.Quota
+	156, // 258: baton.wire.v1.ClusterRow.wall_clock:type_name -> baton.wire.v1.WallClock
+	119, // 259: baton.wire.v1.ClusterRow.tuning:type_name -> baton.wire.v1.Tuning
+	117, // 260: baton.wire.v1.ClusterRow.access:type_name -> baton.wire.v1.AccessRules
+	157, // 261: baton.wire.v1.WallClock.jumps:type_name -> baton.wire.v1.TimeJump
+	160, // 262: baton.wire.v1.JoinToken.uses:type_name -> baton.wire.v1.JoinTokenUse
+	19,  // 263: baton.wire.v1.WorkerRow.endpoint:type_name -> baton.wire.v1.Endpoint
+	0,   // 264: baton.wire.v1.WorkerRow.state:type_name -> baton.wire.v1.WorkerState
+	23,  // 265: baton.wire.v1.WorkerRow.place:type_name -> baton.wire.v1.Place
+	38,  // 266: baton.wire.v1.CachedReply.reply:type_name -> baton.wire.v1.Reply
+	164, // 267: baton.wire.v1.ClientWindow.replies:type_name -> baton.wire.v1.CachedReply
+	18,  // 268: baton.wire.v1.OwnerChange.owner:type_name -> baton.wire.v1.Owner
+	18,  // 269: baton.wire.v1.SessionRow.owner:type_name -> baton.wire.v1.Owner
+	163, // 270: baton.wire.v1.SessionRow.attachments:type_name -> baton.wire.v1.Attachment
+	31,  // 271: baton.wire.v1.SessionRow.state:type_name -> baton.wire.v1.Change
+	165, // 272: baton.wire.v1.SessionRow.clients:type_name -> baton.wire.v1.ClientWindow
+	166, // 273: baton.wire.v1.SessionRow.outbox:type_name -> baton.wire.v1.Push
+	167, // 274: baton.wire.v1.SessionRow.history:type_name -> baton.wire.v1.OwnerChange
+	55,  // 275: baton.wire.v1.SessionRow.timers:type_name -> baton.wire.v1.Timer
+	52,  // 276: baton.wire.v1.SessionRow.members:type_name -> baton.wire.v1.Member
+	17,  // 277: baton.wire.v1.SessionRow.expulsions:type_name -> baton.wire.v1.Expulsions
+	44,  // 278: baton.wire.v1.SessionRow.listing:type_name -> baton.wire.v1.Listing
+	32,  // 279: baton.wire.v1.SessionRow.collections:type_name -> baton.wire.v1.Collection
+	18,  // 280: baton.wire.v1.Migration.source:type_name -> baton.wire.v1.Owner
+	18,  // 281: baton.wire.v1.Migration.target:type_name -> baton.wire.v1.Owner
+	10,  // 282: baton.wire.v1.Migration.phase:type_name -> baton.wire.v1.Phase
+	2,   // 283: baton.wire.v1.Migration.reason:type_name -> baton.wire.v1.Reason
+	84,  // 284: baton.wire.v1.Migration.metadata:type_name -> baton.wire.v1.Label
+	4,   // 285: baton.wire.v1.Job.kind:type_name -> baton.wire.v1.JobKind
+	5,   // 286: baton.wire.v1.Job.state:type_name -> baton.wire.v1.JobState
+	98,  // 287: baton.wire.v1.Job.pace:type_name -> baton.wire.v1.Pace
+	6,   // 288: baton.wire.v1.Job.placement:type_name -> baton.wire.v1.Placement
+	221, // 289: baton.wire.v1.Job.code:type_name -> baton.wire.v1.Code
+	171, // 290: baton.wire.v1.Job.pauses:type_name -> baton.wire.v1.PauseBucket
+	99,  // 291: baton.wire.v1.Job.plan:type_name -> baton.wire.v1.PlannedMove
+	18,  // 292: baton.wire.v1.Job.targets:type_name -> baton.wire.v1.Owner
+	221, // 293: baton.wire.v1.Closed.why:type_name -> baton.wire.v1.Code
+	176, // 294: baton.wire.v1.SnapshotRecord.begin:type_name -> baton.wire.v1.SnapshotBegin
+	174, // 295: baton.wire.v1.SnapshotRecord.row:type_name -> baton.wire.v1.Row
+	121, // 296: baton.wire.v1.SnapshotRecord.key_quota:type_name -> baton.wire.v1.KeyQuota
+	114, // 297: baton.wire.v1.SnapshotRecord.key_writer:type_name -> baton.wire.v1.KeyWriter
+	112, // 298: baton.wire.v1.SnapshotRecord.key_history:type_name -> baton.wire.v1.KeyHistory
+	111, // 299: baton.wire.v1.SnapshotRecord.key:type_name -> baton.wire.v1.KeyRow
+	177, // 300: baton.wire.v1.SnapshotRecord.end:type_name -> baton.wire.v1.SnapshotEnd
+	11,  // 301: baton.wire.v1.CellMember.state:type_name -> baton.wire.v1.CellState
+	180, // 302: baton.wire.v1.CellList.members:type_name -> baton.wire.v1.CellMember
+	178, // 303: baton.wire.v1.CellRecord.slots:type_name -> baton.wire.v1.SlotRange
+	179, // 304: baton.wire.v1.CellRecord.outgoing:type_name -> baton.wire.v1.Handoff
+	179, // 305: baton.wire.v1.CellRecord.incoming:type_name -> baton.wire.v1.Handoff
+	181, // 306: baton.wire.v1.CellRecord.cells:type_name -> baton.wire.v1.CellList
+	178, // 307: baton.wire.v1.CellRecord.given:type_name -> baton.wire.v1.SlotRange
+	187, // 308: baton.wire.v1.CellRecord.received:type_name -> baton.wire.v1.CellLink
+	162, // 309: baton.wire.v1.CellRecord.workers:type_name -> baton.wire.v1.WorkerRow
+	183, // 310: baton.wire.v1.CellRecord.settings:type_name -> baton.wire.v1.Settings
+	161, // 311: baton.wire.v1.Settings.keys:type_name -> baton.wire.v1.KeyGeneration
+	124, // 312: baton.wire.v1.Settings.api_tokens:type_name -> baton.wire.v1.APIToken
+	127, // 313: baton.wire.v1.Settings.trust:type_name -> baton.wire.v1.Trust
+	120, // 314: baton.wire.v1.Settings.identity_quota:type_name -> baton.wire.v1.Quota
+	120, // 315: baton.wire.v1.Settings.address_quota:type_name -> baton.wire.v1.Quota
+	121, // 316: baton.wire.v1.Settings.key_quotas:type_name -> baton.wire.v1.KeyQuota
+	119, // 317: baton.wire.v1.Settings.tuning:type_name -> baton.wire.v1.Tuning
+	117, // 318: baton.wire.v1.Settings.access:type_name -> baton.wire.v1.AccessRules
+	131, // 319: baton.wire.v1.Settings.backup_policy:type_name -> baton.wire.v1.BackupPolicy
+	173, // 320: baton.wire.v1.RevocationRange.revocations:type_name -> baton.wire.v1.Revocation
+	182, // 321: baton.wire.v1.CellRow.record:type_name -> baton.wire.v1.CellRecord
+	207, // 322: baton.wire.v1.CellRow.ceded:type_name -> baton.wire.v1.OwnSlots
+	186, // 323: baton.wire.v1.CellRow.recovery:type_name -> baton.wire.v1.CellRecovery
+	188, // 324: baton.wire.v1.CellLink.batch:type_name -> baton.wire.v1.MessageRef
+	189, // 325: baton.wire.v1.CellLink.receipts:type_name -> baton.wire.v1.Receipt
+	221, // 326: baton.wire.v1.Receipt.code:type_name -> baton.wire.v1.Code
+	50,  // 327: baton.wire.v1.Parcel.inbox:type_name -> baton.wire.v1.Message
+	50,  // 328: baton.wire.v1.Parcel.outgoing:type_name -> baton.wire.v1.Message
+	173, // 329: baton.wire.v1.Parcel.revocations:type_name -> baton.wire.v1.Revocation
+	18,  // 330: baton.wire.v1.Parcel.target:type_name -> baton.wire.v1.Owner
+	174, // 331: baton.wire.v1.ParcelPage.rows:type_name -> baton.wire.v1.Row
+	174, // 332: baton.wire.v1.ItemPiece.rows:type_name -> baton.wire.v1.Row
+	179, // 333: baton.wire.v1.CopyItems.handoff:type_name -> baton.wire.v1.Handoff
+	179, // 334: baton.wire.v1.ExportUnowned.handoff:type_name -> baton.wire.v1.Handoff
+	11,  // 335: baton.wire.v1.SetCellState.state:type_name -> baton.wire.v1.CellState
+	182, // 336: baton.wire.v1.CopyRoster.records:type_name -> baton.wire.v1.CellRecord
+	184, // 337: baton.wire.v1.CopyRoster.revocations:type_name -> baton.wire.v1.RevocationRange
+	179, // 338: baton.wire.v1.ExpectSlots.handoff:type_name -> baton.wire.v1.Handoff
+	179, // 339: baton.wire.v1.OfferSlots.handoff:type_name -> baton.wire.v1.Handoff
+	179, // 340: baton.wire.v1.ImportSessions.handoff:type_name -> baton.wire.v1.Handoff
+	195, // 341: baton.wire.v1.ImportSessions.roster:type_name -> baton.wire.v1.CellVersion
+	190, // 342: baton.wire.v1.ImportSessions.parcels:type_name -> baton.wire.v1.Parcel
+	191, // 343: baton.wire.v1.ImportSessions.pages:type_name -> baton.wire.v1.ParcelPage
+	174, // 344: baton.wire.v1.ImportSessions.rows:type_name -> baton.wire.v1.Row
+	173, // 345: baton.wire.v1.ImportSessions.revocations:type_name -> baton.wire.v1.Revocation
+	192, // 346: baton.wire.v1.ImportSessions.pieces:type_name -> baton.wire.v1.ItemPiece
+	179, // 347: baton.wire.v1.CedeSlots.handoff:type_name -> baton.wire.v1.Handoff
+	179, // 348: baton.wire.v1.OwnSlots.handoff:type_name -> baton.wire.v1.Handoff
+	179, // 349: baton.wire.v1.ForgetSlots.handoff:type_name -> baton.wire.v1.Handoff
+	50,  // 350: baton.wire.v1.DeliverMessages.messages:type_name -> baton.wire.v1.Message
+	189, // 351: baton.wire.v1.SettleMessages.receipts:type_name -> baton.wire.v1.Receipt
+	182, // 352: baton.wire.v1.CellReport.record:type_name -> baton.wire.v1.CellRecord
+	187, // 353: baton.wire.v1.CellReport.link:type_name -> baton.wire.v1.CellLink
+	213, // 354: baton.wire.v1.ReconcileCell.reports:type_name -> baton.wire.v1.CellReport
+	182, // 355: baton.wire.v1.ReconcileCell.former:type_name -> baton.wire.v1.CellRecord
+	356, // [356:356] is the sub-list for method output_type
+	356, // [356:356] is the sub-list for method input_type
+	356, // [356:356] is the sub-list for extension type_name
+	356, // [356:356] is the sub-list for extension extendee
+	0,   // [0:356] is the sub-list for field type_name
 }
 
 func init() { file_wire_log_proto_init() }
@@ -20998,6 +21054,8 @@ func file_wire_log_proto_init() {
 		(*NoteArchive_Inspection)(nil),
 		(*NoteArchive_BaseWanted)(nil),
 		(*NoteArchive_FollowClocks)(nil),
+		(*NoteArchive_Foreign)(nil),
+		(*NoteArchive_Resume)(nil),
 	}
 	file_wire_log_proto_msgTypes[130].OneofWrappers = []any{
 		(*SegmentRecord_Begin)(nil),

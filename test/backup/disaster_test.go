@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -188,4 +189,65 @@ func TestAllDisksOfTwoCellsAreLost(t *testing.T) {
 	rig.Must(t, c.Balance(t.Context()))
 	t.Setenv("BATON_ADDR", strings.Join(c.MgmtAddrs(), ","))
 	loseAllDisks(t, c, store)
+}
+
+// TestAllDisksAreRolledBack: the bucket has what the nodes have lost, and the nodes leave it alone.
+func TestAllDisksAreRolledBack(t *testing.T) {
+	store, c := needStore(t)
+	rig.Must(t, c.Run(t.Context()))
+	awaitShipped(t, c)
+	c.Stop(false)
+	image := t.TempDir()
+	for _, n := range c.Nodes {
+		rig.Must(t, exec.Command("cp", "-a", filepath.Join(c.Dir, n.Name), image).Run())
+	}
+	rig.Must(t, c.Run(t.Context()))
+	counters := openCounters(t, c)
+	awaitShipped(t, c)
+
+	var st admin.Status
+	for _, keepsInode := range []bool{true, false} { // a rollback, and then a clone
+		c.Stop(false)
+		for _, n := range c.Nodes {
+			dir := filepath.Join(c.Dir, n.Name)
+			former := filepath.Join(t.TempDir(), n.Name)
+			rig.Must(t, os.Rename(dir, former))
+			rig.Must(t, exec.Command("cp", "-a", filepath.Join(image, n.Name), dir).Run())
+			if keepsInode {
+				rig.Must(t, os.Rename(filepath.Join(former, "lock"), filepath.Join(dir, "lock")))
+			}
+			rig.Must(t, c.StartNode(n))
+		}
+		rig.Await(t, "the halt", func() (err error) {
+			st, err = c.Status(t.Context())
+			if err == nil && (st.Healthy || !st.Backup.Halted || strings.Contains(st.Backup.Error, "another history") != keepsInode) {
+				err = fmt.Errorf("%+v", st.Backup)
+			}
+			return err
+		})
+	}
+	destroy(t, c)
+	restoreAll(t, c, store, st.ClusterID)
+	checkCounters(t, c, counters, time.Now(), time.Now())
+}
+
+// TestOneMovedNodeNeedsNoOperator: the uploads of the other nodes show that the moved node has their history.
+func TestOneMovedNodeNeedsNoOperator(t *testing.T) {
+	_, c := needStore(t)
+	rig.Must(t, c.Run(t.Context()))
+	for _, n := range c.Nodes {
+		awaitShipped(t, c)
+		n.Process.Kill()
+		dir, former := filepath.Join(c.Dir, n.Name), filepath.Join(t.TempDir(), n.Name)
+		rig.Must(t, os.Rename(dir, former))
+		rig.Must(t, exec.Command("cp", "-a", former, dir).Run())
+		rig.Must(t, c.StartNode(n))
+		rig.Await(t, "the node's uploads", func() error {
+			st, err := c.Status(t.Context())
+			if err == nil && (!st.Healthy || len(st.Backup.Unreachable) > 0 || st.Backup.UnarchivedUS > 0) {
+				err = fmt.Errorf("%+v", st.Backup)
+			}
+			return err
+		})
+	}
 }

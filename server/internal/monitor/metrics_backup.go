@@ -14,7 +14,7 @@ var (
 	)
 	metricBackupPaused = newMetricDesc(
 		"backup_paused",
-		"1 from a lock-out that has revoked a part of the backup policy until an operator has set that part again, else 0.",
+		"1 while the continuous backup waits for an operator, after a lock-out, a clone or a rollback, else 0.",
 	)
 	metricBackupFailures = newMetricDesc(
 		"backup_failures_total",
@@ -31,7 +31,9 @@ func (src *Sources) collectBackups(to sink) {
 	to.gauge(metricBackupAge, float64(b.UnarchivedUS)/1e6)
 	to.counter(metricBackupGaps, b.Gaps)
 	to.gauge(metricBackupUnreachable, float64(len(b.Unreachable)))
-	src.View(func(st *state.Reader) { to.gauge(metricBackupPaused, asFloat(st.BackupPolicy().GetPause() != nil)) })
+	src.View(func(st *state.Reader) {
+		to.gauge(metricBackupPaused, asFloat(b.Halted || st.BackupPolicy().GetPause() != nil))
+	})
 	to.counter(metricBackupFailures, b.Failures)
 	to.gauge(metricBackupLast, float64(max(b.Last.Unix(), 0)))
 }

@@ -57,6 +57,9 @@ func addBackupStatus(sum, cell admin.BackupStatus) admin.BackupStatus {
 	if cell.LastGap.After(sum.LastGap) {
 		sum.LastGap = cell.LastGap
 	}
+	if cell.Halted && !sum.Halted {
+		sum.Halted, sum.Error = true, cell.Error
+	}
 	sum.Error = cmp.Or(sum.Error, cell.Error)
 	sum.Encrypted = sum.Encrypted && cell.Encrypted
 	sum.AwaitsBase = sum.AwaitsBase || cell.AwaitsBase

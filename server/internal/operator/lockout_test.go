@@ -32,6 +32,7 @@ var aftermaths = map[string]aftermath{
 
 	admin.MethodBackup.Path:            {overBecause: "it reads, and its connection is closed"},
 	admin.MethodRequestBase.Path:       {overBecause: "it writes one base, as the policy says"},
+	admin.MethodResumeBackup.Path:      {overBecause: "it lets nodes upload as the policy says"},
 	admin.MethodDebug.Path:             {overBecause: "it reads"},
 	admin.MethodReadSession.Path:       {overBecause: "it reads"},
 	admin.MethodReadItems.Path:         {overBecause: "it reads"},

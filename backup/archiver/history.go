@@ -1,0 +1,125 @@
+package archiver
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/baton-cluster/baton/backup"
+	"github.com/baton-cluster/baton/backup/archive"
+	"github.com/baton-cluster/baton/internal/wire"
+)
+
+// DataDir is this node's data directory.
+type DataDir interface {
+	// IsCopy reports whether the directory was copied or moved, and ConfirmOriginal has not been called since.
+	IsCopy() bool
+	ConfirmOriginal() error
+}
+
+var errCopy = errors.New("this node's data directory was copied or moved, so the node uploads nothing. " +
+	"If its original is gone for good, run `baton snapshot resume`. " +
+	"If this is a copy, give it its own target, or none, with `baton settings set backup-to=…`")
+
+func errForeign(f *wire.ArchivedFile) error {
+	return fmt.Errorf("the target has another history of this cell, up to index %d, so the cell uploads and deletes nothing. "+
+		"A clone has uploaded that history, or this cluster is a clone, or its machines were rolled back. "+
+		"Keep that target, and give this cluster a new one with `baton settings set backup-to=…`", f.GetLast())
+}
+
+// historyGuard keeps a node from writing to the chain of another history: that of its original, or of a clone (A10).
+type historyGuard struct {
+	cfg *Config
+	// copied is at least the index of each entry that the data directory had when it was copied.
+	copied uint64
+
+	mu     sync.Mutex
+	isCopy bool
+}
+
+func newHistoryGuard(cfg *Config) *historyGuard {
+	return &historyGuard{cfg: cfg, copied: cfg.view().index, isCopy: cfg.DataDir.IsCopy()}
+}
+
+// halted returns why this node must leave the target alone until an operator decides, or nil.
+func (g *historyGuard) halted(v view) error {
+	if f := v.progress.GetForeign(); f != nil {
+		return errForeign(f)
+	}
+	if g.mayBeCopy(v) {
+		return errCopy
+	}
+	return nil
+}
+
+// mayBeCopy reports whether the chain of v may belong to the original of this node. That doubt ends for good if the chain
+// has not begun, if an operator says so, or if another node has uploaded entries that this node applied after its start.
+func (g *historyGuard) mayBeCopy(v view) bool {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	isContinued := v.progress.GetIndex() > max(g.copied, v.progress.GetStart()) // a gap is no upload
+	if g.isCopy && (v.awaitsManifest() || isContinued || v.progress.GetResumed() > g.copied) {
+		g.isCopy = false
+		if err := g.cfg.DataDir.ConfirmOriginal(); err != nil {
+			g.cfg.Logger.Warn("after its next start, the node will again take itself for a copy", "err", err)
+		}
+	}
+	return g.isCopy
+}
+
+// list returns the files of the chain of v whose names begin with prefix, after check has accepted them.
+func (g *historyGuard) list(ctx context.Context, to *connection, v view, prefix string) (*archive.Chain, error) {
+	var chains []*archive.Chain // not read after an error, because the request may still be running
+	if err := to.call(ctx, v.policy, func(ctx context.Context, t backup.Target) (err error) {
+		if err := checkDirectory(ctx, t, v); err != nil {
+			return err
+		}
+		chains, err = archive.ListFiles(ctx, t, prefix)
+		return err
+	}); err != nil {
+		return nil, err
+	}
+	chain := append(chains, &archive.Chain{ID: v.chain})[0]
+	return chain, g.check(ctx, v, chain)
+}
+
+// check fails if files that were just listed under v have another history. It commits that finding, because the proof
+// goes when the log is trimmed.
+func (g *historyGuard) check(ctx context.Context, v view, chain *archive.Chain) error {
+	if _, found := g.findForeign(chain); found {
+		if err := g.cfg.Log.Barrier(ctx); err != nil { // a later leader may have uploaded the file
+			return err
+		}
+		if f, found := g.findForeign(chain); found {
+			foreign := &wire.ArchivedFile{First: f.First, Last: f.Last}
+			return errors.Join(
+				errForeign(foreign),
+				g.cfg.note(ctx, v, &wire.NoteArchive{Kind: &wire.NoteArchive_Foreign{Foreign: foreign}}),
+			)
+		}
+	}
+	return g.halted(g.cfg.view())
+}
+
+func (g *historyGuard) findForeign(chain *archive.Chain) (archive.File, bool) {
+	v := g.cfg.view()
+	if v.progress == nil {
+		return archive.File{}, false
+	}
+	return chain.FindForeign(archive.OwnLog{Applied: v.index, Shipped: v.progress.GetIndex(), Stamp: g.cfg.stamp})
+}
+
+// stamp implements archive.OwnLog.Stamp.
+func (c *Config) stamp(index uint64) (stamp uint32, ok bool) {
+	var l raft.Log
+	if err := c.Log.ReadApplied(index, &l); err != nil {
+		return 0, false
+	}
+	if l.Type != raft.LogCommand {
+		return 0, true
+	}
+	return archive.StampOf(l.Data), true
+}
