@@ -4,10 +4,12 @@ import (
 	"context"
 	"slices"
 	"strconv"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
@@ -42,6 +44,30 @@ func TestPausedWorker(t *testing.T) {
 			return n != nil
 		})
 		pauseOwner(t, f, n)
+	}
+}
+
+// TestPauseOfAllNodesChangesNothing: a host that is overbooked stops all its processes at once.
+func TestPauseOfAllNodesChangesNothing(t *testing.T) {
+	const pause = 1200 * time.Millisecond // more than a hung leader gets
+	f := testCluster(t, "--profile", "lan")
+	before, err := f.Status(t.Context())
+	rig.Must(t, err)
+	for range 3 {
+		for _, signal := range []syscall.Signal{syscall.SIGSTOP, syscall.SIGCONT} {
+			for _, n := range f.Nodes {
+				rig.Must(t, n.Process.Signal(signal))
+			}
+			time.Sleep(pause)
+		}
+	}
+	after, err := f.Status(t.Context())
+	rig.Must(t, err)
+	if after.Term != before.Term || after.Detection.Fences != before.Detection.Fences {
+		t.Errorf("the pauses have cost %d terms and %d fences", after.Term-before.Term, after.Detection.Fences-before.Detection.Fences)
+	}
+	if log := f.Nodes[0].Process.Tail(100); !strings.Contains(log, "this process did not run") {
+		t.Errorf("the log does not mention the pauses:\n%s", log)
 	}
 }
 

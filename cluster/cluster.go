@@ -216,6 +216,7 @@ func (c *Cluster) groupConfig() group.Config {
 		Stopping:         c.declines.Load,
 		Track:            c.keyspace.TrackWrites,
 		OnIsolated:       cfg.OnIsolated,
+		Awake:            cfg.Awake,
 		OnFatal:          cfg.OnFatal,
 		Clock:            cfg.Clock,
 		Log:              cfg.Log,

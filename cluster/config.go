@@ -112,6 +112,8 @@ type Config struct {
 	// proposals may get no result until the fault ends.
 	// It must not block.
 	OnIsolated func()
+	// Awake measures the silence of others, and should leave out the pauses of this process (env.AwakeClock). nil: Clock.
+	Awake env.Stopwatch
 	// Log may be nil. OnFatal is called at most once, on its own goroutine, when
 	// this node must stop: its disk hangs or fails, or its state belongs to
 	// another cluster. The process should then exit. If OnFatal is nil, the node

@@ -236,19 +236,6 @@ func steady(c *Config) {
 	c.Timings.Heartbeat, c.Timings.Election, c.Timings.Lease = 2*time.Second, 2*time.Second, 2*time.Second
 }
 
-// hastyClock waits a tenth as long once fast is set.
-type hastyClock struct {
-	env.OSClock
-	hasty atomic.Bool
-}
-
-func (c *hastyClock) AfterFunc(d time.Duration, f func()) env.Timer {
-	if c.hasty.Load() {
-		d /= 10
-	}
-	return c.OSClock.AfterFunc(d, f)
-}
-
 func testCtx(t testing.TB) context.Context {
 	ctx, cancel := context.WithTimeout(t.Context(), testTime)
 	t.Cleanup(cancel)

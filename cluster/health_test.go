@@ -167,11 +167,7 @@ func TestDiskOfOneServer(t *testing.T) {
 		for _, part := range []string{"log", "stable"} {
 			for what, err := range map[string]error{"hangs": nil, "fails": errors.New("input/output error"), "is full": syscall.ENOSPC} {
 				t.Run(who+"'s "+part+" "+what, func(t *testing.T) {
-					clocks := map[string]*hastyClock{}
-					nodes, disks := sickCluster(t, func(c *Config) {
-						clocks[c.Name] = &hastyClock{}
-						c.Clock = clocks[c.Name]
-					})
+					nodes, disks := sickCluster(t, func(c *Config) { c.Timings.Stall = 3 * time.Second })
 					ill, others := leaderOf(t, nodes)
 					if who == "follower" {
 						ill, others = others[0], []*testNode{ill, others[1]}
@@ -180,7 +176,6 @@ func TestDiskOfOneServer(t *testing.T) {
 					release := sync.OnceFunc(func() { close(gate) })
 					t.Cleanup(release)
 					if err == nil {
-						clocks[ill.name].hasty.Store(true) // the others' disks may be slow, and have their time
 						disks[ill].catch(part, illness{hang: gate})
 					} else {
 						disks[ill].catch(part, illness{err: err})

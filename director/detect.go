@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton/cluster/lease"
+	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/rpcnet/probe"
 	"github.com/baton-cluster/baton/store/state"
@@ -122,8 +123,9 @@ type suspect struct {
 	why   string
 	since time.Duration
 	// gone and port are evidence of death besides missed renewals, which spares the poll its additional wait
-	// (lease.Conditions.Dead). gone is true if gossip, the restarted worker or an operator has reported the death, or
-	// if the worker's machine is silent. port is what the last check of the worker's management port has found.
+	// (lease.Conditions.Dead). gone is true if the restarted worker or an operator has reported the death, if gossip has
+	// and no probe contradicts it, or if the worker's machine is silent.
+	// port is what the last check of the worker's management port has found.
 	gone bool
 	port PortFinding
 	// ended is true if the process is proven to have ended, so that promises do not
@@ -232,12 +234,13 @@ func (r *run) suspicionReason(now time.Duration, w *wire.WorkerRow) (why string,
 	}
 	late := r.trackRenewals(now, w, own)
 	if alive, known := r.cfg.Alive(id); known && !alive {
-		return "dead by gossip", true
+		machineAnswers := r.cfg.Probe != nil && (late == nil || late.finding == probe.Responds)
+		return "dead by gossip", !machineAnswers // gossip takes a long pause for death
 	}
 	if late != nil && late.finding == probe.Silent {
 		return reasonSilent, true
 	}
-	if late != nil && late.isSuspicious(now, k.lease) {
+	if late != nil && late.isSuspicious(r.cfg.Awake.Now(), k.lease) {
 		return "missed renewals", false
 	}
 	return "", false
@@ -304,6 +307,7 @@ func (r *run) stepPoll(sus *suspect, now time.Duration) {
 		sus.poll = lease.NewPoll(now, sus.row.GetIncarnation(), all.Config, all.Voters)
 	}
 	cond := lease.Conditions{Dead: sus.gone || sus.port != PortInconclusive, T: r.maint.lease, MayFence: all.MayFence, Earlier: all.Earlier}
+	cond.Paused = env.Paused(r.cfg.Awake)
 	reqs, wake := sus.poll.Step(now, cond)
 	sus.wake = wake
 	for _, req := range reqs {

@@ -116,6 +116,8 @@ type DirectorConfig struct {
 	// not be called inside View: a nested read lock deadlocks when a writer is waiting.
 	NowUS func() uint64
 	Clock env.Clock
+	// Awake measures the silence of others, and should leave out the pauses of this process (env.AwakeClock). nil: Clock.
+	Awake env.Stopwatch
 	// Rand is a cryptographic source, used by one goroutine at a time.
 	Rand io.Reader
 	// ClusterID is the cluster's identity.
@@ -175,6 +177,9 @@ func NewDirector(cfg DirectorConfig) *Director {
 	cfg.setDefaults()
 	if cfg.Log == nil {
 		cfg.Log = slog.New(slog.DiscardHandler)
+	}
+	if cfg.Awake == nil {
+		cfg.Awake = cfg.Clock
 	}
 	cfg.times = &timeline{clock: cfg.Clock}
 	return &Director{cfg: cfg}

@@ -15,7 +15,7 @@ const reasonSilent = "its machine is silent"
 // each lost packet or stall. So it only starts a probe, which tells these from a lost machine.
 type overdue struct {
 	incarnation uint64
-	since       time.Duration
+	since       time.Duration // by Config.Awake
 	finding     probe.Finding // of the last probe
 	probing     bool
 }
@@ -38,7 +38,7 @@ func (r *run) trackRenewals(now time.Duration, w *wire.WorkerRow, own lease.Prom
 	o := k.overdue[w.GetId()]
 	switch {
 	case o == nil || o.incarnation != w.GetIncarnation():
-		o = &overdue{incarnation: w.GetIncarnation(), since: now}
+		o = &overdue{incarnation: w.GetIncarnation(), since: r.cfg.Awake.Now()}
 		k.overdue[w.GetId()] = o
 		r.probeMachine(w, o)
 	case o.finding == probe.Silent && !o.probing:

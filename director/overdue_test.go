@@ -87,6 +87,21 @@ func TestStalledProcessOutlivesAShortLease(t *testing.T) {
 	})
 }
 
+// Gossip takes a process that is paused for a second for dead.
+func TestGossipDoesNotHurryWhileTheMachineResponds(t *testing.T) {
+	withShortLease(t, probe.Responds, func(t *testing.T, w *world, d *Director, _ *machines) {
+		w.hear("n2", false)
+		time.Sleep(time.Second)
+		if why := d.DetectionStatus().Suspects["n2"]; why != "dead by gossip" || w.withdrawals() > 0 {
+			t.Errorf("suspected for %q, %d withdrawals", why, w.withdrawals())
+		}
+		time.Sleep(time.Second)
+		if !w.fenced("n2") {
+			t.Error("a process that hangs is not fenced")
+		}
+	})
+}
+
 func TestEndOfSilenceRestoresPatience(t *testing.T) {
 	withShortLease(t, probe.Silent, func(t *testing.T, w *world, d *Director, m *machines) {
 		w.votersChange() // no fence

@@ -25,15 +25,16 @@ const (
 type progress struct {
 	limit time.Duration // Config.StallAfter
 
-	mu          sync.Mutex
-	outstanding int           // the number of proposals in flight
-	since       time.Duration // time of the last result, or of the first proposal after an idle period
-	stalled     bool
-	hadLease    bool
-	silence     time.Duration // how long the process has run without a result from the log and without a lease
-	checkedAt   time.Duration
-	wasDelayed  bool
-	delayedAt   time.Duration // the last time at which results were overdue or the process was paused
+	mu           sync.Mutex
+	outstanding  int           // the number of proposals in flight
+	since        time.Duration // time of the last result, or of the first proposal after an idle period
+	stalled      bool
+	hadLease     bool
+	silence      time.Duration // how long the process has run without a result from the log and without a lease
+	checkedAt    time.Duration
+	checkedAwake time.Duration // checkedAt by Config.Awake
+	wasDelayed   bool
+	delayedAt    time.Duration // the last time at which results were overdue or the process was paused
 }
 
 func (p *progress) beginProposal(now time.Duration) {
@@ -73,12 +74,12 @@ func (p *progress) checkEvery() time.Duration { return p.limit / stallChecks }
 
 // check is called periodically with the state of the worker's lease. It reports true once at the start of each stall,
 // that is, when results from the log are overdue and the worker has no lease.
-func (p *progress) check(now time.Duration, hasLease bool) (stallBegan bool) {
+func (p *progress) check(now, awake time.Duration, hasLease bool) (stallBegan bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.noteDelay(now)
-	p.silence += min(now-p.checkedAt, 2*p.checkEvery()) // a pause of this process says nothing about the other nodes
-	p.checkedAt = now
+	p.silence += awake - p.checkedAwake // a pause of this process says nothing about the other nodes
+	p.checkedAt, p.checkedAwake = now, awake
 	if hasLease {
 		p.hadLease = true
 		p.silence = 0

@@ -26,7 +26,7 @@ var errStalled = wire.Errorf(wire.Code_UNAVAILABLE, "this node cannot reach a qu
 func (w *Worker) watchProgress() {
 	wasCutOff, hasIdleClients := false, false
 	for env.Sleep(w.ctx, w.cfg.Clock, w.progress.checkEvery()) == nil {
-		if w.progress.check(w.cfg.Clock.Now(), w.hasLease(w.Incarnation())) {
+		if w.progress.check(w.cfg.Clock.Now(), w.cfg.Awake.Now(), w.hasLease(w.Incarnation())) {
 			w.stallBegan.wakeAll()
 			sent, _ := w.sendClientsAway((*session).owesResponse)
 			w.cfg.Logger.Warn(

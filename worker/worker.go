@@ -60,7 +60,9 @@ type Config struct {
 	Peers     Peers
 	App       handler.Application
 	Clock     env.Clock
-	Rand      io.Reader
+	// Awake measures the silence of others, and should leave out the pauses of this process (env.AwakeClock). nil: Clock.
+	Awake env.Stopwatch
+	Rand  io.Reader
 	// Seals has the keys for the snapshots of moves. Call Worker.Observe after they have changed, which wakes the
 	// transfers that wait for a new key.
 	Seals  move.Seals
@@ -226,6 +228,9 @@ func New(cfg Config) *Worker {
 			return us
 		}
 	}
+	if cfg.Awake == nil {
+		cfg.Awake = cfg.Clock
+	}
 	if cfg.Wall == nil {
 		cfg.Wall = cfg.Clock.Wall
 	}
@@ -239,7 +244,7 @@ func New(cfg Config) *Worker {
 		changed:  newBroadcast(),
 		sources:  takingTurns(),
 
-		progress:   progress{limit: cfg.StallAfter, checkedAt: cfg.Clock.Now()},
+		progress:   progress{limit: cfg.StallAfter, checkedAt: cfg.Clock.Now(), checkedAwake: cfg.Awake.Now()},
 		stallBegan: newBroadcast(),
 	}
 	w.app.HasHadType = w.hasHadType

@@ -344,7 +344,7 @@ func (t *Tracker) judgeFollower(hasStored bool) Status {
 	switch {
 	case hasStored || responds && t.facts.LastIndex >= fromLeader.message.Commit:
 		t.starvedRounds = 0
-	case t.facts.DiskBusy:
+	case t.facts.DiskBusy || fromLeader.message.DiskWait > t.roundTime:
 	case responds || t.starvedRounds > 0 && t.reportedQuorumTerm() != 0: // what stops entries may stop padded responses too
 		t.starvedRounds++
 	}

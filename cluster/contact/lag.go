@@ -46,10 +46,16 @@ type lagTable struct {
 	round    time.Duration
 	facts    Facts
 	replicas map[string]replica // by id; nil unless this server leads
+	// stuckRounds is for how long this server has committed nothing, although it has entries or a write that waits.
+	stuckRounds int
 }
 
 // beginRound forgets the servers that have fallen silent, which are a matter for the other rules.
 func (t *lagTable) beginRound(f Facts, leads bool) {
+	t.stuckRounds++
+	if isWaiting := f.LastIndex > f.Commit || f.DiskBusy; !isWaiting || f.Commit != t.facts.Commit {
+		t.stuckRounds = 0
+	}
 	t.facts = f
 	if !leads {
 		t.replicas = nil
@@ -77,6 +83,10 @@ func (t *lagTable) receivePing(p Ping, applied uint64) Lag {
 	}
 	r.age = 0
 	r.applied = max(r.applied, p.Applied)
+	if t.stuckRounds >= recentRounds { // no majority works, so a replica that lacks the last commit is no worse than the rest
+		t.replicas[p.From] = r
+		return r.lag
+	}
 	copy(r.due[1:], r.due[:])
 	r.due[0] = applied
 	r.late <<= 1

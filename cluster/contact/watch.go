@@ -28,7 +28,9 @@ type Config struct {
 	// voters of that majority at about the same time, and may be called repeatedly. It must not block.
 	OnLateLeader func(id string, term uint64)
 	Clock        env.Clock
-	Log          *slog.Logger
+	// Awake times the responses. It should leave out the pauses of this process.
+	Awake env.Stopwatch
+	Log   *slog.Logger
 }
 
 // Watch runs a Tracker: it sends the pings, and acts on the results. It is safe for concurrent use.
@@ -159,14 +161,14 @@ func (w *Watch) sendPing(ctx context.Context, to string, ping Ping) {
 	ctx, cancel := context.WithTimeout(ctx, PatienceRounds*w.cfg.Round)
 	defer cancel()
 	ping.Applied = w.cfg.Applied()
-	began := w.cfg.Clock.Now()
+	began := w.cfg.Awake.Now()
 	pong, err := w.cfg.Ping(ctx, to, ping)
 	if err != nil {
 		return
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.tracker.ReceivePong(to, ping, pong, w.cfg.Clock.Now()-began)
+	w.tracker.ReceivePong(to, ping, pong, w.cfg.Awake.Now()-began)
 	if pong.Leads {
 		w.ownLag = pong.Lag
 	}

@@ -96,6 +96,8 @@ type Config struct {
 	// disk hangs, or when its link with the leader fails in either direction (see package contact). OnIsolated may be
 	// called repeatedly, and must not block.
 	OnIsolated func()
+	// Awake measures the silence of others, and should leave out the pauses of this process (env.AwakeClock). nil: Clock.
+	Awake env.Stopwatch
 	// OnFatal is called at most once, on its own goroutine, when this server must stop.
 	OnFatal func(error)
 
@@ -127,6 +129,9 @@ func (cfg Config) withDefaults() Config {
 	}
 	if cfg.OnDiskOpen == nil {
 		cfg.OnDiskOpen = func(*raftlog.Log, raft.StableStore, bool) error { return nil }
+	}
+	if cfg.Awake == nil {
+		cfg.Awake = cfg.Clock
 	}
 	if cfg.OnIsolated == nil {
 		cfg.OnIsolated = func() {}

@@ -19,7 +19,7 @@ func (g *Group) newContactWatch() *contact.Watch {
 		Applied: g.wait.index.Load,
 		Self:    g.cfg.ID, Round: g.cfg.Timings.Heartbeat / 2, Facts: g.contactFacts, Ping: g.sendPing,
 		DiskWait: func() time.Duration { return g.guard.OldestPendingWriteAge() },
-		OnCutOff: g.cfg.OnIsolated, OnLateLeader: g.replaceLateLeader, Clock: g.cfg.Clock, Log: g.cfg.Log,
+		OnCutOff: g.cfg.OnIsolated, OnLateLeader: g.replaceLateLeader, Clock: g.cfg.Clock, Awake: g.cfg.Awake, Log: g.cfg.Log,
 	})
 }
 

@@ -45,6 +45,7 @@ type Group struct {
 	voters  *Voters
 	health  health
 	watch   leaderWatch
+	disk    diskWatch
 	contact *contact.Watch
 	// late is the last leader that this voter has helped to replace for being late, or nil.
 	late atomic.Pointer[lateLeader]
@@ -80,6 +81,7 @@ func New(cfg Config, sm StateMachine) *Group {
 	g.prop.expedite = func() { g.trans.Expedite() }
 	g.compactor.init(g.cfg.ID)
 	g.watch.g = g
+	g.disk = diskWatch{g: g, probes: make(chan chan struct{})}
 	g.contact = g.newContactWatch()
 	g.voters = &Voters{g: g, pilotWake: make(chan struct{}, 1)}
 	g.lead.fns = append(g.lead.fns, g.voters.runAutopilot)
@@ -102,6 +104,7 @@ func (g *Group) Open() error {
 	methodTerm.Register(g.cfg.Services, g.serveTerm)
 	methodSecureQuorum.Register(g.cfg.Services, g.voters.serveSecureQuorum)
 	methodLeaderLost.Register(g.cfg.Services, g.watch.serveLeaderLost)
+	methodDiskWorks.Register(g.cfg.Services, g.disk.serveDiskWorks)
 	methodPing.Register(g.cfg.Services, g.contact.ServePing)
 	g.wg.Go(func() { g.contact.Run(g.ctx) })
 	if g.cfg.Probe != nil {
@@ -133,14 +136,7 @@ func (g *Group) openDisk() (raft.SnapshotStore, raft.StableStore, error) {
 		return nil, nil, err
 	}
 	g.closer = closer
-	g.guard = &raftlog.Guard{
-		Clock:        g.cfg.Clock,
-		Limit:        g.cfg.Timings.Stall,
-		Fail:         g.StopOnFatalError,
-		Isolate:      g.setIsolated,
-		IsolateAfter: g.cfg.Timings.IsolateAfter,
-		Dir:          g.cfg.Dir,
-	}
+	g.guard = &raftlog.Guard{Clock: g.cfg.Awake, Fail: g.StopOnFatalError, Dir: g.cfg.Dir}
 	if g.log, err = raftlog.NewLog(logs, g.guard, &g.boundary, g.needsFollowerToCommit, &g.logged, &g.logTime); err == nil {
 		stable = g.log.GuardStableStore(stable, g.ctx.Done())
 		err = g.cfg.OnDiskOpen(g.log, stable, g.hadState)
@@ -205,11 +201,23 @@ func (g *Group) startRaft(stable raft.StableStore, snaps raft.SnapshotStore) err
 	t := g.raftTimings()
 	logger := newLogger(g.cfg.Log)
 	g.trans = transport.New(g.ctx, transport.Config{
-		Self: g.cfg.Advertise, Addresses: g, Dial: g.cfg.RaftDial, Members: g.cfg.Members,
-		Refused: func(err error) { g.cfg.Log.Debug("raft connection refused", "err", err) },
-		Synced:  g.log.WaitUntilSynced, Leads: g.replicatesTo, Voters: g.latestVoters, MustYield: g.mustYield,
-		Applied: g.appliedIndex, Compacted: func() uint64 { return g.boundary.Position().Index },
-		PauseSnapshots: g.compactor.pause, DiskSpace: g.cfg.DiskSpace, Clock: g.cfg.Clock, RPC: t.RPC, Heartbeat: t.Heartbeat, Log: logger,
+		Self:           g.cfg.Advertise,
+		Addresses:      g,
+		Dial:           g.cfg.RaftDial,
+		Members:        g.cfg.Members,
+		Refused:        func(err error) { g.cfg.Log.Debug("raft connection refused", "err", err) },
+		Synced:         g.log.WaitUntilSynced,
+		Leads:          g.replicatesTo,
+		Voters:         g.latestVoters,
+		MustYield:      g.mustYield,
+		Applied:        g.appliedIndex,
+		Compacted:      func() uint64 { return g.boundary.Position().Index },
+		PauseSnapshots: g.compactor.pause,
+		DiskSpace:      g.cfg.DiskSpace,
+		Clock:          g.cfg.Clock,
+		RPC:            t.RPC,
+		Heartbeat:      min(t.Heartbeat, 2*g.cfg.Timings.Heartbeat),
+		Log:            logger,
 	})
 	// Raft's main loop blocks on this channel; the buffer only saves a goroutine
 	// switch.
@@ -236,7 +244,8 @@ func (g *Group) startRaft(stable raft.StableStore, snaps raft.SnapshotStore) err
 		return *err
 	}
 	g.wg.Go(func() { g.watchLeadership(g.ctx, notices) })
-	g.wg.Go(func() { g.probeStableStore(g.ctx, stable) })
+	g.wg.Go(func() { g.disk.probe(g.ctx, stable) })
+	g.wg.Go(func() { g.disk.run(g.ctx) })
 	g.observeLeaders(r)
 	return nil
 }
@@ -310,10 +319,7 @@ func newRaft(conf *raft.Config, f raft.FSM, logs raft.LogStore, stable raft.Stab
 // disk hangs, so that the other servers can elect a leader. setIsolated(false) allows connections again.
 func (g *Group) setIsolated(on bool) {
 	if on {
-		g.cfg.Log.Warn(
-			"a write to the disk hangs: this node is silent until it ends, so that the others can elect",
-			"after", g.cfg.Timings.IsolateAfter,
-		)
+		g.cfg.Log.Warn("only this node's disk hangs: it gives up its sessions, and is silent until the write ends")
 	}
 	g.trans.SetIsolated(on)
 	if on {

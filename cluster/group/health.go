@@ -1,7 +1,6 @@
 package group
 
 import (
-	"context"
 	"fmt"
 	"sync"
 	"time"
@@ -9,7 +8,6 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/baton-cluster/baton/cluster/raftlog"
-	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
@@ -75,7 +73,7 @@ func (h *health) commitStalledFor(commit, last uint64, now time.Duration) time.D
 
 // LocalFaults returns the faults of this node itself, or nil: it has stopped, its disk hangs or is full, or its last
 // snapshot has failed. LocalFaults does no IO. It recognizes a hanging disk by the age of a pending write, and
-// probeStableStore makes sure that even an idle node writes regularly.
+// diskWatch makes sure that even an idle node writes regularly.
 func (g *Group) LocalFaults() (out []Fault) {
 	add := func(code, format string, args ...any) {
 		out = append(out, Fault{code, fmt.Sprintf(format, args...)})
@@ -109,7 +107,7 @@ func (g *Group) LeaderFaults(whyAlone string) (out []Fault) {
 	if faults := g.contactFaults(whyAlone); faults != nil {
 		return faults
 	}
-	now, t := g.cfg.Clock.Now(), g.cfg.Timings
+	now, t := g.cfg.Awake.Now(), g.cfg.Timings
 	switch g.raft.State() {
 	case raft.Leader:
 		if d := g.health.commitStalledFor(g.raft.CommitIndex(), g.raft.LastIndex(), now); d > t.IsolateAfter {
@@ -125,38 +123,6 @@ func (g *Group) LeaderFaults(whyAlone string) (out []Fault) {
 		add(FaultLeader, "this node has no leader%s", whyAlone)
 	}
 	return out
-}
-
-// probeKey is the key that a node writes to check that its stable store works.
-var probeKey = []byte("baton-probe")
-
-// probeStableStore writes a key to Raft's stable store every Timings.Probe, until ctx ends. If a write hangs or fails,
-// or the node's files have been deleted, g.guard stops the node. The write is needed even while the log is busy,
-// because the stable store is a separate file whose failure would otherwise show only in an election. Each write also
-// records how far the log has reached, so that the next start can detect lost entries.
-func (g *Group) probeStableStore(ctx context.Context, stable raft.StableStore) {
-	for n := uint64(1); ; n++ {
-		if g.sleepAndDetectPause(ctx, g.cfg.Timings.Probe) != nil {
-			return
-		}
-		if stable.SetUint64(probeKey, n) != nil {
-			return // the guard has called Fail
-		}
-	}
-}
-
-// sleepAndDetectPause sleeps for d, and logs a warning if that took much longer: the process was paused,
-// which explains the timeouts that follow.
-func (g *Group) sleepAndDetectPause(ctx context.Context, d time.Duration) error {
-	begun := env.BootTime(g.cfg.Clock)
-	err := env.Sleep(ctx, g.cfg.Clock, d)
-	if late := env.BootTime(g.cfg.Clock) - begun - d; late > g.cfg.Timings.IsolateAfter {
-		g.cfg.Log.Warn(
-			"this process did not run: was it or its machine paused, or were the processors taken?",
-			"for", late.Round(time.Millisecond),
-		)
-	}
-	return err
 }
 
 // guardedSnapshots wraps Raft's snapshot store. It records for LocalFaults whether each snapshot succeeded, and reports

@@ -3,6 +3,8 @@ package group
 import (
 	"context"
 	"errors"
+	"fmt"
+	"log/slog"
 	"sync"
 	"time"
 
@@ -21,6 +23,8 @@ type Term struct {
 	done   chan struct{} // closed when all the term's goroutines have ended
 	wg     sync.WaitGroup
 
+	// elected is the Raft term when this node learned of its election. It serves only for the log.
+	elected uint64
 	// baseUS is this node's estimate of log time, in microseconds, when it became leader, and start is its monotonic
 	// clock at that moment. During the term, log time is baseUS plus the time elapsed since start (S4). No wall clock
 	// is involved, so a leader with a wrong date expires nothing early. Both fields are set before ready, and never
@@ -45,6 +49,8 @@ type Term struct {
 	// log index at that time. The server is not tried again until its log has reached that index. It is guarded by
 	// offers.
 	offered map[string]uint64
+	// successor is the id of the server to which the leadership is being handed, or empty. It is guarded by leadership.mu.
+	successor string
 }
 
 // leadership tracks whether this node leads, and holds the functions that WhileLeader has registered. watchLeadership
@@ -66,7 +72,9 @@ func (g *Group) watchLeadership(ctx context.Context, notices <-chan bool) {
 	for {
 		select {
 		case leads := <-notices:
-			g.stopLeading()
+			if r := g.stopLeading(); r != nil {
+				g.logLoss(r)
+			}
 			if leads {
 				g.startLeading(ctx)
 			}
@@ -79,7 +87,7 @@ func (g *Group) watchLeadership(ctx context.Context, notices <-chan bool) {
 }
 
 func (g *Group) startLeading(ctx context.Context) {
-	r := &Term{done: make(chan struct{})}
+	r := &Term{done: make(chan struct{}), elected: g.raft.CurrentTerm()}
 	r.ctx, r.cancel = context.WithCancel(ctx)
 	g.lead.mu.Lock()
 	before := g.lead.last
@@ -97,7 +105,36 @@ func (g *Group) startLeading(ctx context.Context) {
 	}()
 }
 
-func (g *Group) stopLeading() {
+// recordSuccessor records that the leadership r is being handed to the server with the given id. The empty id takes that back.
+func (l *leadership) recordSuccessor(r *Term, id string) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	r.successor = id
+}
+
+// logLoss logs why the leadership r has just ended.
+func (g *Group) logLoss(r *Term) {
+	g.lead.mu.Lock()
+	successor := r.successor
+	g.lead.mu.Unlock()
+	level, why := slog.LevelWarn, ""
+	switch self, err := g.Server(g.cfg.ID); {
+	case successor != "":
+		level, why = slog.LevelInfo, "it has handed the leadership to "+successor
+	case err != nil || !self.Voter:
+		level, why = slog.LevelInfo, "it is no voter any more"
+	case g.disk.hangs() || g.guard.LastSyncTime() >= g.disk.hangAfter():
+		why = "its disk has hung"
+	case g.raft.CurrentTerm() > r.elected:
+		why = "another voter has stood for election, and has logged why"
+	default:
+		why = fmt.Sprintf("no majority has responded for %v, or this process has not run", g.raftTimings().Lease)
+	}
+	g.cfg.Log.Log(g.ctx, level, "no longer leading", "term", r.elected, "why", why)
+}
+
+// stopLeading ends the present leadership, and returns it, or nil.
+func (g *Group) stopLeading() *Term {
 	g.lead.mu.Lock()
 	r := g.lead.now
 	g.lead.now = nil
@@ -105,6 +142,7 @@ func (g *Group) stopLeading() {
 	if r != nil {
 		r.cancel()
 	}
+	return r
 }
 
 // becomeLeader prepares this node to lead after it has won an election. It waits until every earlier entry is applied,

@@ -52,14 +52,11 @@ type Timings struct {
 	// load into smaller entries, each with its own syncs. If network latency is
 	// the bottleneck, a second batch uses the waiting time.
 	Batches int
-	// Stall is how long a log append may take before the node stops itself. Raft
-	// sends heartbeats independently of the disk, so a leader whose disk hangs
-	// would otherwise stay leader and block the cluster.
+	// Stall is how long a disk write may take before the node stops itself, if the disks of a majority work meanwhile.
 	Stall time.Duration
-	// IsolateAfter is how long a disk write may take before the node cuts its
-	// connections to the other servers, until the write ends. They then elect a
-	// new leader, so the cluster stalls for at most IsolateAfter plus an
-	// election. It is less than Stall.
+	// IsolateAfter is how long such a write may take before the node cuts its connections to the other servers, until the
+	// write ends. They then elect a new leader, so the cluster stalls for at most IsolateAfter plus an election. It is less
+	// than Stall.
 	IsolateAfter time.Duration
 	// Probe is how often a node writes to Raft's stable store, to detect a hanging or failing store before an election
 	// needs it. The write also records how far the log has reached, so that the next start can detect lost entries.

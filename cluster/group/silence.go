@@ -17,22 +17,26 @@ import (
 // such an election has no pre-vote, so a single voter with a broken link would depose a healthy leader. A wrong
 // conclusion costs one election, which is safe at any time.
 //
-// With probes, no common failure has to wait for Raft's timeouts. So these timeouts are doubled, and a leader that only
-// stalls remains leader. If the leader's machine responds but its process sends nothing, a voter considers the leader
-// lost just before Raft's timeout would expire.
+// With probes, no common failure has to wait for Raft's timeouts. If the leader's machine responds but its process sends
+// nothing, a voter considers the leader lost after stallLimit, in which only the time counts that the voter has run itself.
+// Raft's own timeouts count a pause of the whole host as the silence of others, so they are long, and are the last resort.
 
 // raftTimings returns the timings with which Raft is configured. Without Config.Probe they are Config.Timings. With
-// Config.Probe, the heartbeat and election timeouts are doubled, and Lease is set to the doubled heartbeat timeout:
-// probes detect a lost leader sooner anyway, and the longer timeouts let a leader survive a stall.
+// Config.Probe, the heartbeat and election timeouts and the lease are four times Timings.Heartbeat. Raft's heartbeats are then
+// rare, and its requests with the commit index take their place.
 func (g *Group) raftTimings() Timings {
 	t := g.cfg.Timings
 	if g.cfg.Probe != nil {
-		t.Heartbeat *= 2
-		t.Election *= 2
+		t.Commit = min(t.Commit, t.Heartbeat/5)
+		t.Heartbeat *= 4
+		t.Election *= 4
 		t.Lease = t.Heartbeat
 	}
 	return t
 }
+
+// stallLimit returns for how long a leader whose machine responds may be silent.
+func (g *Group) stallLimit() time.Duration { return g.cfg.Timings.Heartbeat * 9 / 5 }
 
 // methodLeaderLost asks a voter whether it, too, has probed the leader with the given id and considers that leader
 // lost.
@@ -66,31 +70,32 @@ type leaderLoss struct {
 // arrives.
 func (w *leaderWatch) run(ctx context.Context) {
 	var probed time.Time
-	betweenHeartbeats := w.g.raftTimings().Heartbeat/5 + lossPollEvery // Raft sends one after a tenth to a fifth of its timeout
-	for ctx.Err() == nil {
+	betweenHeartbeats := 2*w.g.raftTimings().Commit + lossPollEvery // see Timings.Commit
+	for paused := env.Paused(w.g.cfg.Awake); ctx.Err() == nil; {
 		gap := max(w.g.cfg.ProbeAfter(), betweenHeartbeats)
 		contact := w.g.raft.LastContact()
 		if left := gap - time.Since(contact); left > 0 {
 			gap = left + time.Millisecond
 		} else if !contact.Equal(probed) {
 			probed = contact
-			w.probeLeader(ctx, contact)
+			w.probeLeader(ctx, contact, paused)
 		}
+		paused = env.Paused(w.g.cfg.Awake)
 		_ = env.Sleep(ctx, w.g.cfg.Clock, gap)
 	}
 }
 
 // probeLeader dials the machine of a leader that has sent nothing since the time in contact. If the leader seems lost,
 // probeLeader asks the other voters repeatedly, and starts an election once a majority agrees. It gives up when a
-// leader is heard again, or when Raft's own timeout has expired.
-func (w *leaderWatch) probeLeader(ctx context.Context, contact time.Time) {
+// leader is heard again, or when Raft's own timeout has expired. paused is the env.Paused of about that time.
+func (w *leaderWatch) probeLeader(ctx context.Context, contact time.Time, paused time.Duration) {
 	g := w.g
 	leader, addr := g.Leader()
 	if leader == "" || !g.NeedsElection(leader) {
 		return
 	}
 	finding := g.cfg.Probe(ctx, addr)
-	if finding == probe.Responds && !w.outlastsStall(ctx, contact) {
+	if finding == probe.Responds && !w.outlastsStall(ctx, contact, paused) {
 		return
 	}
 	w.loss.Store(&leaderLoss{leader: leader, finding: finding, contact: contact, at: g.cfg.Clock.Now()})
@@ -105,12 +110,10 @@ func (w *leaderWatch) probeLeader(ctx context.Context, contact time.Time) {
 	}
 }
 
-// outlastsStall reports whether the leader stays silent for too long to be merely stalled. The argument contact is the
-// time of the leader's last message. outlastsStall returns false as soon as another message arrives, and true once nine
-// tenths of Raft's heartbeat timeout have passed without one. The last tenth is left for the voters to agree on a
-// candidate.
-func (w *leaderWatch) outlastsStall(ctx context.Context, contact time.Time) bool {
-	for limit := w.g.raftTimings().Heartbeat * 9 / 10; time.Since(contact) < limit; {
+// outlastsStall reports whether the leader stays silent for too long to be merely stalled. It returns false as soon as another
+// message arrives, and true once this process has run for stallLimit without one. The arguments are those of probeLeader.
+func (w *leaderWatch) outlastsStall(ctx context.Context, contact time.Time, paused time.Duration) bool {
+	for time.Since(contact)-(env.Paused(w.g.cfg.Awake)-paused) < w.g.stallLimit() {
 		if env.Sleep(ctx, w.g.cfg.Clock, lossPollEvery) != nil || !w.g.raft.LastContact().Equal(contact) {
 			return false
 		}
@@ -142,19 +145,27 @@ func (w *leaderWatch) majorityFindsLost(ctx context.Context, leader string) bool
 	g := w.g
 	ctx, cancel := context.WithTimeout(ctx, g.cfg.Timings.Heartbeat/electionStepDivisor)
 	defer cancel()
+	return majorityAgrees(ctx, g, methodLeaderLost, leader, leader, true)
+}
+
+// majorityAgrees puts a question to the other voters, except the one with the id skip. It reports whether those that answer
+// true are a majority of all voters. This server counts among them if agrees is set.
+func majorityAgrees[Req any](ctx context.Context, g *Group, method peer.Method[Req, bool], req Req, skip string, agrees bool) bool {
 	voters := g.latestVoters()
 	responses := make(chan bool, len(voters))
-	asked := 0
+	asked, agreed := 0, 0
 	for _, id := range voters {
 		ask := func() {
-			lost, err := CallServer(ctx, g, id, methodLeaderLost, leader)
-			responses <- err == nil && lost
+			yes, err := CallServer(ctx, g, id, method, req)
+			responses <- err == nil && yes
 		}
-		if id != g.cfg.ID && id != leader && g.GoUnlessClosing(ask) {
+		if id != g.cfg.ID && id != skip && g.GoUnlessClosing(ask) {
 			asked++
 		}
 	}
-	agreed := 1
+	if agrees {
+		agreed++
+	}
 	for ; asked > 0 && agreed <= len(voters)/2; asked-- {
 		if <-responses {
 			agreed++

@@ -54,9 +54,11 @@ func (g *Group) transferIf(ctx context.Context, check func(serverStatus) error) 
 		return err
 	}
 	err = g.AwaitRaftCall(ctx, func() error {
+		g.lead.recordSuccessor(r, newLeader.ID)
 		g.trans.Expedite() // Raft refuses writes until the successor has the whole log
 		err := g.raft.LeadershipTransferToServer(raft.ServerID(newLeader.ID), raft.ServerAddress(newLeader.Addr)).Error()
 		if err != nil {
+			g.lead.recordSuccessor(r, "")
 			r.recordFailedTransfer(newLeader.ID, g.raft.LastIndex())
 		}
 		return err

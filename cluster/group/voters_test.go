@@ -30,7 +30,7 @@ func TestVotersFollowTheLog(t *testing.T) {
 	}
 	open := func() followed {
 		voters := &loggedVoters{}
-		guard := &raftlog.Guard{Clock: env.OSClock{}, Limit: 1 << 40, Fail: func(err error) { t.Error(err) }}
+		guard := &raftlog.Guard{Clock: env.OSClock{}, Fail: func(err error) { t.Error(err) }}
 		l, err := raftlog.NewLog(store, guard, new(raftlog.Boundary), func() bool { return false }, voters)
 		rig.Must(t, err)
 		return followed{l, voters}

@@ -33,6 +33,8 @@ type Conditions struct {
 	// the fence. Without it the poll waits for Patience(T) after the promises expire.
 	Dead bool
 	T    time.Duration
+	// Paused is the sum of the pauses of the leader's process so far. They do not count towards that wait.
+	Paused time.Duration
 	// MayFence is true if the poll's configuration is current, no change of voters is
 	// pending, and Earlier is complete (L4).
 	MayFence bool
@@ -94,8 +96,8 @@ type Poll struct {
 	wait      time.Duration // the timeout of a round
 	next      time.Duration // when the next round is due
 	responses map[string]response
-	// out is when the poll first saw that the promises of a majority had expired. It is valid
-	// if isOut is set.
+	// out is when the poll first saw that the promises of a majority had expired, less Conditions.Paused.
+	// It is valid if isOut is set.
 	out         time.Duration
 	isOut       bool
 	withdrawing bool
@@ -186,9 +188,9 @@ func (p *Poll) Step(now time.Duration, k Conditions) (reqs []Request, wake time.
 		return nil, now + pollRetry
 	case p.blocksLease(func(a response) bool { return a.hasNoPromise() && a.isValidInRound(p.round) }):
 		if !p.isOut {
-			p.out, p.isOut = now, true
+			p.out, p.isOut = now-k.Paused, true
 		}
-		if at := p.out + StretchForDrift(Patience(k.T)); !k.Dead && now < at {
+		if at := p.out + k.Paused + StretchForDrift(Patience(k.T)); !k.Dead && now < at {
 			p.next = at // no other evidence of death: wait longer, then poll again
 		} else if k.MayFence && now < p.next {
 			p.withdrawing = true

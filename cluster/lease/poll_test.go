@@ -406,3 +406,17 @@ func TestPollAsksFormerVoters(t *testing.T) {
 		}
 	}
 }
+
+// A leader that has not run has no evidence against a worker, whose renewals may be waiting for it.
+func TestPauseOfTheLeaderProlongsThePoll(t *testing.T) {
+	const T, pause = TDefault, TDefault / 2
+	agreedAfter := func(pause time.Duration) time.Duration {
+		agreed, _ := play(t, 0, func(now time.Duration) Conditions {
+			return Conditions{T: T, MayFence: true, Paused: min(max(now-T-T/4, 0), pause)}
+		}, 2*time.Millisecond, 10*T)
+		return agreed
+	}
+	if without, with := agreedAfter(0), agreedAfter(pause); with < without+pause {
+		t.Errorf("the poll ends after %v, and with a pause of %v after %v", without, pause, with)
+	}
+}

@@ -67,7 +67,7 @@ func (l *Log) append(logs []*raft.Log) error {
 		return l.guard.runSyncedWrite("append", func() error { return l.store.StoreLogs(logs) })
 	}
 	var sync func() error
-	if err := l.guard.runWithTimeLimit("append", func() (err error) {
+	if err := l.guard.runWatched("append", func() (err error) {
 		sync, err = store.StoreUnsynced(logs)
 		return err
 	}); err != nil {

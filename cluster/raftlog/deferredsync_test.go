@@ -31,7 +31,7 @@ func (d *slowDisk) StoreUnsynced(logs []*raft.Log) (func() error, error) {
 
 func newSlowDisk(t *testing.T, parallel bool) (*slowDisk, *Log, raft.StableStore) {
 	d := &slowDisk{InmemStore: *raft.NewInmemStore(), synced: make(chan struct{})}
-	l, err := NewLog(d, &Guard{Clock: env.OSClock{}, Limit: 1 << 40, Fail: func(error) {}}, new(Boundary), func() bool { return parallel })
+	l, err := NewLog(d, &Guard{Clock: env.OSClock{}, Fail: func(error) {}}, new(Boundary), func() bool { return parallel })
 	rig.Must(t, err)
 	return d, l, l.GuardStableStore(d, nil)
 }

@@ -16,23 +16,15 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// Guard watches every write to the disk, and fails the node if a write hangs.
-// Raft's heartbeats do not depend on its log, so a leader with a hung disk
-// would stay leader and stop the whole cluster. A failed write also fails the
-// node, because its effect is unknown.
+// Guard watches every write to the disk. A failed write fails the node, because its effect is unknown. A write that hangs
+// shows in OldestPendingWriteAge.
 type Guard struct {
-	Clock env.Clock
-	// Limit is how long a write may last. Fail is called with the reason when a
-	// write lasts longer, or fails.
-	Limit time.Duration
-	Fail  func(error)
+	// Clock should leave out the pauses of the process, which are no fault of the disk.
+	Clock env.Stopwatch
+	// Fail is called with the reason when a write fails.
+	Fail func(error)
 	// Dir is the directory whose free space is reported after a failed write.
 	Dir string
-	// Isolate, if set, is called with true when a write has lasted for
-	// IsolateAfter, and with false when that write ends. Without isolation, the
-	// node's heartbeats would keep other nodes from electing a leader.
-	Isolate      func(bool)
-	IsolateAfter time.Duration
 
 	fsync    histogram.Shared[time.Duration]
 	lastSync atomic.Int64 // a time.Duration
@@ -45,7 +37,7 @@ type Guard struct {
 // runSyncedWrite runs one synced write under watch, and records its latency.
 func (g *Guard) runSyncedWrite(what string, fn func() error) error {
 	start := g.Clock.Now()
-	err := g.runWithTimeLimit(what, fn)
+	err := g.runWatched(what, fn)
 	if err == nil {
 		took := g.Clock.Now() - start
 		g.fsync.Record(took)
@@ -54,28 +46,13 @@ func (g *Guard) runSyncedWrite(what string, fn func() error) error {
 	return err
 }
 
-// runWithTimeLimit runs one disk call, and calls Fail if it fails, panics or exceeds
-// Limit. A timeout is reported while the call still hangs.
-func (g *Guard) runWithTimeLimit(what string, fn func() error) (err error) {
+// runWatched runs one disk call, and calls Fail if it fails or panics.
+func (g *Guard) runWatched(what string, fn func() error) (err error) {
 	if g.broken.Load() {
 		return wire.Errorf(wire.Code_INTERNAL, "the disk has failed a write before: this node stops")
 	}
 	defer g.writes.end(g.writes.begin(g.Clock.Now()))
-	if g.Isolate != nil {
-		defer g.armIsolation()()
-	}
-	overrun := startAwakeTimer(g.Clock, g.Limit, func() {
-		g.Fail(
-			wire.Errorf(
-				wire.Code_INTERNAL,
-				"the disk has not finished a write (%s) within %s: this node stops, so that other nodes can continue; check the disk",
-				what,
-				g.Limit,
-			),
-		)
-	})
 	defer func() {
-		overrun.stop()
 		if p := recover(); p != nil {
 			err = fmt.Errorf("panic in %s: %v\n%s", what, p, debug.Stack())
 		}
@@ -130,16 +107,6 @@ func (g *Guard) runRead(fn func() error) (err error) {
 		}
 	}()
 	return fn()
-}
-
-// armIsolation arms Isolate for one write; the returned function disarms it.
-func (g *Guard) armIsolation() func() {
-	timer := startAwakeTimer(g.Clock, g.IsolateAfter, func() { g.Isolate(true) })
-	return func() {
-		if timer.stop() {
-			g.Isolate(false)
-		}
-	}
 }
 
 // pendingWrites tracks the writes in progress.

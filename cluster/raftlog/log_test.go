@@ -3,7 +3,6 @@ package raftlog
 import (
 	"runtime"
 	"testing"
-	"time"
 	"weak"
 
 	"github.com/hashicorp/raft"
@@ -14,7 +13,7 @@ import (
 
 // newGuard returns a guard that must not report anything.
 func newGuard(t *testing.T) *Guard {
-	return &Guard{Clock: env.OSClock{}, Limit: time.Hour, Fail: func(err error) { t.Error(err) }}
+	return &Guard{Clock: env.OSClock{}, Fail: func(err error) { t.Error(err) }}
 }
 
 func TestLogCacheAndTrim(t *testing.T) {

@@ -3,12 +3,16 @@ package sim
 import (
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
 	"strings"
+	"sync"
 	"syscall"
 	"testing"
 	"time"
 
 	"github.com/baton-cluster/baton"
+	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/cluster/lease"
 	"github.com/baton-cluster/baton/test/rig"
 )
@@ -80,6 +84,62 @@ func (s *stage) badDisk(story string, ill *machine, p part, err error) {
 	ill.end()
 	ill.boot()
 	s.healthy()
+}
+
+// TestSharedStallCostsNoSessions: the storage under all voters stalls, in use or idle, and recovers for one after the other.
+// No node can do better than another, so all wait, and say that they are not ready.
+func TestSharedStallCostsNoSessions(t *testing.T) {
+	for _, voters := range []int{2, 3} {
+		sceneOfVoters(t, voters, func(s *stage) {
+			nodes := s.byRole()[:voters]
+			session := s.openAt("s", nodes[voters-1], time.Hour)
+			for _, isInUse := range []bool{true, false} {
+				before := s.status()
+				if isInUse && voters > 2 { // this follower lacks the last commit
+					nodes[1].disk.break_(nil, true)
+					s.bump(session)
+				}
+				for _, m := range nodes {
+					m.disk.break_(nil, true)
+				}
+				var write sync.WaitGroup
+				if isInUse {
+					write.Go(func() { s.bump(session) })
+				}
+				time.Sleep(15 * time.Second)
+				for _, m := range nodes {
+					isStalled := func(f admin.Fault) bool { return f.Code == "disk_stalled" }
+					if node := m.running(); node == nil || !slices.ContainsFunc(node.Faults(), isStalled) {
+						s.t.Fatalf("%s has stopped, or does not report its disk", m.name)
+					}
+				}
+				for _, m := range nodes {
+					m.disk.repair()
+					time.Sleep(500 * time.Millisecond)
+				}
+				write.Wait()
+				s.bump(session)
+				time.Sleep(goesOnWithin)
+				if after := s.status(); !after.Healthy || !maps.Equal(incarnationsOf(before), incarnationsOf(after)) {
+					s.t.Errorf(
+						"%d voters, in use %v: a node has lost its sessions, or these are wrong: %q",
+						voters,
+						isInUse,
+						after.Troubles(0),
+					)
+				}
+			}
+			s.expectCount(session, fmt.Sprint(2+voters))
+		})
+	}
+}
+
+func incarnationsOf(st admin.Status) map[string]uint64 {
+	byName := map[string]uint64{}
+	for _, n := range st.Nodes {
+		byName[n.Name] = n.Incarnation
+	}
+	return byName
 }
 
 // TestDiskFailsDuringWriteBack: the database is the first to meet a failed disk. The node stops and says why,

@@ -161,7 +161,7 @@ func TestOnlyIdleWorkersTakeLongLeases(t *testing.T) {
 	})
 }
 
-// Raft's own timeouts would take one to three seconds.
+// Raft's own timeouts would take two to six seconds.
 func TestHungLeaderIsReplacedWithinASecond(t *testing.T) {
 	quietScene(t, func(s *stage) {
 		for range 3 {
@@ -173,6 +173,9 @@ func TestHungLeaderIsReplacedWithinASecond(t *testing.T) {
 			}
 			s.net.heal()
 			s.healthy()
+		}
+		if !strings.Contains(s.story(), `"no longer leading"`) {
+			s.t.Error("no leader has logged its end")
 		}
 	})
 }

@@ -235,6 +235,13 @@ func digestFiles(t *testing.T, dir string) map[string][32]byte {
 
 // newCluster starts three nodes of a build, which end with the test.
 func newCluster(ctx context.Context, t *testing.T, build string, flags ...string) *cluster {
+	c := prepareCluster(ctx, t, build, flags...)
+	rig.Must(t, c.Run(ctx))
+	return c
+}
+
+// prepareCluster is newCluster, but starts no node.
+func prepareCluster(ctx context.Context, t *testing.T, build string, flags ...string) *cluster {
 	c := &cluster{t: t, ctx: ctx, link: filepath.Join(t.TempDir(), "baton")}
 	c.use(build)
 	var err error
@@ -251,7 +258,6 @@ func newCluster(ctx context.Context, t *testing.T, build string, flags ...string
 		n.Args = slices.DeleteFunc(n.Args, func(arg string) bool { return arg == localcluster.AdmitAnyone })
 	}
 	c.AddFlags(flags...)
-	rig.Must(t, c.Run(ctx))
 	return c
 }
 

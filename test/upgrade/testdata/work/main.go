@@ -1,4 +1,4 @@
-// Command work is a node for TestWorkOfTheOldReleaseGoesOn, which builds it with both releases. The id of a session names the
+// Command work is a node for TestWayFromTheOldRelease, which builds it with both releases. The id of a session names the
 // kind of work that it begins. If the environment has WORK=broken, that work cannot finish.
 package main
 
