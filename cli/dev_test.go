@@ -2,6 +2,7 @@ package cli
 
 import (
 	"bufio"
+	"bytes"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -10,6 +11,7 @@ import (
 	"net/http"
 	"os"
 	"os/exec"
+	"regexp"
 	"slices"
 	"strings"
 	"syscall"
@@ -62,6 +64,7 @@ func TestDev(t *testing.T) {
 	checkDashboard(t, a)
 	checkForeignHostIsRefused(t, said)
 	checkKilledNodeReturns(t, a, said.Nodes[2])
+	checkFailoverExample(t, said)
 	signals <- os.Interrupt
 	if got := <-code; got != exitOK {
 		t.Errorf("exit code %d after Ctrl-C", got)
@@ -71,6 +74,18 @@ func TestDev(t *testing.T) {
 			_ = c.Close()
 			t.Errorf("%s still runs", n.Name)
 		}
+	}
+}
+
+// checkFailoverExample runs the README's first program, with the address of one node.
+func checkFailoverExample(t *testing.T, dev devJSON) {
+	cmd := exec.CommandContext(t.Context(), "go", "run", "../examples/failover", "-nodes", dev.Nodes[0].UserAddr, "-page", dev.Page)
+	cmd.Env = append(os.Environ(), "BATON_PKI="+dev.PKI)
+	out, err := cmd.CombinedOutput()
+	if m := regexp.MustCompile(`(n\d) is dead, and (n\d) has the tea\n$`).
+		FindSubmatch(out); err != nil || m == nil ||
+		bytes.Equal(m[1], m[2]) {
+		t.Errorf("the example prints %q: %v", out, err)
 	}
 }
 

@@ -19,16 +19,20 @@ import (
 func main() {
 	addr := flag.String("addr", "127.0.0.1:3000", "the address to listen on")
 	flag.Parse()
-	client, err := backend.New(backend.Config{Nodes: strings.Split(os.Getenv("BATON_NODES"), ","), Token: os.Getenv("BATON_TOKEN")})
-	if err != nil {
-		log.Fatalf("check BATON_NODES and BATON_TOKEN: %v", err)
-	}
+	nodes, token, secret := strings.Split(os.Getenv("BATON_NODES"), ","), os.Getenv("BATON_TOKEN"), os.Getenv("LOGIN_SECRET")
 	logins := scs.New()
-	store, err := scsstore.New(logins, scsstore.Config{Client: client, Secret: os.Getenv("LOGIN_SECRET"), User: userOf})
+	site := newSite(logins)
+
+	client := must(backend.New(backend.Config{Nodes: nodes, Token: token}))
+	store := must(scsstore.New(logins, scsstore.Config{Client: client, Secret: secret, User: userOf}))
+	log.Fatal(http.ListenAndServe(*addr, store.LoadAndSave(site)))
+}
+
+func must[T any](result T, err error) T {
 	if err != nil {
-		log.Fatalf("check LOGIN_SECRET: %v", err)
+		log.Fatalf("check BATON_NODES, BATON_TOKEN and LOGIN_SECRET: %v", err)
 	}
-	log.Fatal(http.ListenAndServe(*addr, store.LoadAndSave(newSite(logins))))
+	return result
 }
 
 func userOf(values map[string]any) string {

@@ -8,7 +8,9 @@ import (
 
 // explanatory matches the log lines that say why a node has replaced files, or has given up a handler, its sessions or
 // its leadership.
-var explanatory = regexp.MustCompile(`damaged|does not run again|is cut off|is behind|hands? over|transfers? leadership|fencing a worker`)
+var explanatory = regexp.MustCompile(
+	`damaged|does not run again|is cut off|is behind|hands? over|transfers? leadership|fencing a worker|no longer leading`,
+)
 
 // storyLog adds such lines of a node's log to the story of a run.
 type storyLog struct{ m *machine }

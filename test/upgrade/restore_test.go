@@ -139,7 +139,8 @@ func TestWayFromTheOldRelease(t *testing.T) {
 	defer cancel()
 
 	t.Setenv("WORK", "broken")
-	c := prepareCluster(ctx, t, old, "--web")
+	c := prepareCluster(ctx, t, old)
+	c.EnableWeb()
 	redis, err := c.EnableRedis()
 	rig.Must(t, err)
 	rig.Must(t, c.Run(ctx))

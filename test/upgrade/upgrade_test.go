@@ -234,14 +234,14 @@ func digestFiles(t *testing.T, dir string) map[string][32]byte {
 }
 
 // newCluster starts three nodes of a build, which end with the test.
-func newCluster(ctx context.Context, t *testing.T, build string, flags ...string) *cluster {
-	c := prepareCluster(ctx, t, build, flags...)
+func newCluster(ctx context.Context, t *testing.T, build string) *cluster {
+	c := prepareCluster(ctx, t, build)
 	rig.Must(t, c.Run(ctx))
 	return c
 }
 
 // prepareCluster is newCluster, but starts no node.
-func prepareCluster(ctx context.Context, t *testing.T, build string, flags ...string) *cluster {
+func prepareCluster(ctx context.Context, t *testing.T, build string) *cluster {
 	c := &cluster{t: t, ctx: ctx, link: filepath.Join(t.TempDir(), "baton")}
 	c.use(build)
 	var err error
@@ -254,10 +254,6 @@ func prepareCluster(ctx context.Context, t *testing.T, build string, flags ...st
 		}
 		c.Close()
 	})
-	for _, n := range c.Nodes { // the refused release lacks that setting
-		n.Args = slices.DeleteFunc(n.Args, func(arg string) bool { return arg == localcluster.AdmitAnyone })
-	}
-	c.AddFlags(flags...)
 	return c
 }
 
@@ -307,7 +303,7 @@ func TestUpgrade(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), hangLimit)
 	defer cancel()
 	load, ctx := errgroup.WithContext(ctx)
-	c := newCluster(ctx, t, current, localcluster.AdmitAnyone)
+	c := newCluster(ctx, t, current)
 	client, err := baton.Dial(ctx, baton.ClientConfig{Addrs: c.UserAddrs(0), PKI: c.PKI})
 	rig.Must(t, err)
 	defer client.Close()

@@ -13,6 +13,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/redis/go-redis/v9"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/baton-cluster/baton/admin"
@@ -43,8 +44,9 @@ func loginID(login int) string {
 	return "login:" + hex.EncodeToString(hash[:16])
 }
 
-// compareLogins fills both systems once, and then reads and writes logins at random. In the end it adds new logins.
-func compareLogins(ctx context.Context, r *harness.Run, cluster *nodes.Cluster, etcd *etcdSide) error {
+// compareLogins fills both systems once, and then reads and writes logins at random. It does the same through the Redis port, and in
+// the end adds new logins.
+func compareLogins(ctx context.Context, r *harness.Run, cluster *nodes.Cluster, redisAddrs []string, etcd *etcdSide) error {
 	r.Note("logins: Baton's back end does not encrypt either. Its logins have a TTL; in etcd, only those of logins-new have a lease.")
 	value := nodes.RandomValue(loginBytes)
 	var token string
@@ -64,7 +66,9 @@ func compareLogins(ctx context.Context, r *harness.Run, cluster *nodes.Cluster, 
 	}
 	defer keys.close()
 	theirs := etcdLogins(keys)
-	if err := errors.Join(forEachLogin(ctx, one.create), forEachLogin(ctx, theirs.write)); err != nil {
+	overRedis, closeRedis := redisLogins(redisAddrs, value)
+	defer closeRedis()
+	if err := errors.Join(forEachLogin(ctx, one.create), forEachLogin(ctx, overRedis.create), forEachLogin(ctx, theirs.write)); err != nil {
 		return err
 	}
 	if *readsFirst {
@@ -79,6 +83,7 @@ func compareLogins(ctx context.Context, r *harness.Run, cluster *nodes.Cluster, 
 		{"logins", one.use, theirs.use},
 		{"logins-eight-back-ends", eight.use, theirs.use},
 		{"logins-at-random-nodes", balanced.use, theirs.use},
+		{"logins-over-redis", overRedis.use, theirs.use},
 		{"logins-new", one.addAny, theirs.addAny},
 	} {
 		if *loginShape != "" && *loginShape != shape.name {
@@ -116,6 +121,30 @@ func batonLogins(token string, backEnds [][]string, value []byte) (s loginStore,
 		return err
 	}
 	return s, nil
+}
+
+// redisLogins chooses the Redis port of a node at random for each request.
+func redisLogins(addrs []string, value []byte) (s loginStore, closeAll func()) {
+	var nodes []*redis.Client
+	for _, addr := range addrs {
+		nodes = append(nodes, redis.NewClient(&redis.Options{Addr: addr, PoolSize: *clients}))
+	}
+	s.write = func(ctx context.Context, login int) error {
+		return nodes[rand.N(len(nodes))].Set(ctx, loginID(login), value, loginTTL).Err()
+	}
+	s.create = s.write
+	s.read = func(ctx context.Context, login int) error {
+		got, err := nodes[rand.N(len(nodes))].Get(ctx, loginID(login)).Bytes()
+		if err == nil && len(got) != len(value) {
+			err = fmt.Errorf("a login has %d bytes", len(got))
+		}
+		return err
+	}
+	return s, func() {
+		for _, node := range nodes {
+			_ = node.Close()
+		}
+	}
 }
 
 func etcdLogins(l *etcdLoad) loginStore {

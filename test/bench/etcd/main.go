@@ -98,7 +98,11 @@ func compare(ctx context.Context, r *harness.Run) (err error) {
 		}
 		defer os.RemoveAll(dir)
 	}
-	cluster, err := nodes.Start(ctx, *program, filepath.Join(dir, "baton"), "local")
+	var redisAddrs []string
+	cluster, err := nodes.Start(ctx, *program, filepath.Join(dir, "baton"), "local", func(c *nodes.Cluster) (err error) {
+		redisAddrs, err = c.EnableRedis()
+		return err
+	})
 	if err != nil {
 		return err
 	}
@@ -119,7 +123,7 @@ func compare(ctx context.Context, r *harness.Run) (err error) {
 			}
 		}
 		if op.peer == opLogins {
-			err = compareLogins(ctx, r, cluster, etcd)
+			err = compareLogins(ctx, r, cluster, redisAddrs, etcd)
 		} else {
 			err = r.Compare(ctx, name, op.sides(r.Options, cluster, p)...)
 		}

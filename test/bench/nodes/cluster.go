@@ -19,7 +19,8 @@ type Cluster struct {
 }
 
 // Start runs the nodes with a program and a timing profile. An empty dir means a temporary directory.
-func Start(ctx context.Context, program, dir, profile string) (*Cluster, error) {
+// The functions prepare may change the flags of the nodes before they start.
+func Start(ctx context.Context, program, dir, profile string, prepare ...func(*Cluster) error) (*Cluster, error) {
 	c, err := localcluster.New(program, dir, 0)
 	if err != nil {
 		return nil, err
@@ -28,9 +29,11 @@ func Start(ctx context.Context, program, dir, profile string) (*Cluster, error) 
 	c.AddFlags("--set=spread=off")
 	c.SetProfile(profile)
 	cluster := &Cluster{Cluster: c}
-	if err := cluster.RunBuild(ctx, program); err != nil {
-		c.Close()
-		return nil, err
+	for _, step := range append(prepare, func(c *Cluster) error { return c.RunBuild(ctx, program) }) {
+		if err := step(cluster); err != nil {
+			c.Close()
+			return nil, err
+		}
 	}
 	return cluster, nil
 }

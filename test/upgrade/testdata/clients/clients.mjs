@@ -25,7 +25,7 @@ const order = defineSession({
       async t => {
         const chargedIn = await t.step('charge', () => round)
         await t.commit('paid', 'markPaid', chargedIn)
-        await t.waitFor('approval')
+        await t.waitFor('approval', { timeoutMs: 3_600_000 })
         return chargedIn
       },
       { done: (tx, { result }) => void tx.state.shipped.push(result) },
@@ -39,7 +39,8 @@ assert.equal(await session.call('count', null, { open: true, idempotencyKey: 'fi
 assert.equal(await session.call('count', null, { idempotencyKey: `round ${round}` }), round + 1)
 
 // The stream is still open when this process ends.
-const stream = connect({ nodes: process.env.BATON_NODES }).session('order:1').stream('talk')
+const credentials = await session.openToken({ identity: 'ada' })
+const stream = connect({ nodes: process.env.BATON_NODES, credentials }).session('order:1').stream('talk')
 await stream.send('hello')
 assert.equal((await stream[Symbol.asyncIterator]().next()).value, round)
 
