@@ -108,12 +108,7 @@ func (n *Node) keepReserve(w io.Writer, dir string) io.Writer {
 }
 
 // startBackups starts this node's part in the backups.
-func (n *Node) startBackups(ctx context.Context) error {
-	for n.lock.IsCopy() && n.untilStopped(ctx, n.cluster.Barrier) != nil { // the archiver must know all entries of the copy
-		if err := n.untilStopped(ctx, func(ctx context.Context) error { return env.Sleep(ctx, n.cfg.Clock, time.Second) }); err != nil {
-			return err
-		}
-	}
+func (n *Node) startBackups(context.Context) error {
 	n.archiver = archiver.New(archiver.Config{
 		Name: n.cfg.Name, Log: n.cluster, State: n.cluster.FSM(), OpenTarget: n.cfg.openBackupTarget, OpenBase: n.operator.OpenPacedBackup,
 		KeepReserve: n.keepReserve, Clock: n.cfg.Clock, Logger: n.cfg.Log, Voters: backupVoters{n.cluster, n.peers}, DataDir: n.lock,
