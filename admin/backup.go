@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"io"
+	"strings"
 	"time"
 )
 
@@ -31,6 +32,8 @@ type BackupStatus struct {
 	// Halted is set while nothing is uploaded until an operator decides, because the leader's data directory was copied or
 	// moved, or because the target has another history of the cluster. Error then says what to do.
 	Halted bool `json:"halted,omitempty"`
+	// Copies lists the nodes whose data directories were copied or moved, until another node has uploaded their history.
+	Copies []string `json:"copies,omitempty"`
 	// Failures counts the failed attempts of the nodes since their start.
 	Failures uint64 `json:"failures"`
 
@@ -64,6 +67,8 @@ func (b BackupStatus) Trouble() string {
 		return b.Paused.String()
 	case b.Halted:
 		return "the backup is halted: " + b.Error
+	case len(b.Copies) > 0:
+		return "the data directory of " + strings.Join(b.Copies, " and ") + " was copied or moved, and awaits the leader's next backup"
 	case b.FailingUS > BackupPatience.Microseconds() && b.Error != "":
 		return "the backup has been failing for more than five minutes: " + b.Error
 	case b.UnarchivedUS > BackupPatience.Microseconds():

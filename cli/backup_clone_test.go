@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"runtime"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/baton-cluster/baton/test/rig"
@@ -56,7 +57,7 @@ func (c clonedNode) path(name string) string {
 func (c clonedNode) backupFiles() []string {
 	files, err := filepath.Glob("backups/baton-chain.*")
 	rig.Must(c.t, err)
-	return files
+	return slices.DeleteFunc(files, func(name string) bool { return strings.Contains(name, "other-history") })
 }
 
 func (c clonedNode) awaitHalt(m machine, advice string) {
@@ -71,7 +72,7 @@ func (c clonedNode) checkBackupIsUntouched(m machine, files []string) {
 	m.expect(c.t, exitOK, "settings set backup-to="+c.path("own"))
 	m.await(c.t, "status", "no write is waiting")
 	m.expect(c.t, exitOK, "export --from own", "Hopper")
-	m.expect(c.t, exitOK, "export --from backups", "Babbage")
+	m.expect(c.t, exitOK, "export --from backups", "Babbage", "a second history")
 	if now := c.backupFiles(); !slices.Equal(now, files) {
 		c.t.Errorf("the backup had %q, and has %q", files, now)
 	}
@@ -82,6 +83,9 @@ func TestCloneLeavesTheBackupOfItsOriginalAlone(t *testing.T) {
 	files := c.backupFiles()
 	m, _ := c.start("copy")
 	m.expect(t, exitOK, "session put cart name Hopper")
+	c.awaitHalt(m, "baton snapshot resume")
+	m.expect(t, exitOK, "settings set backup-to=none")
+	m.expect(t, exitOK, "settings set backup-to="+c.path("backups"))
 	c.awaitHalt(m, "baton snapshot resume")
 	m.expect(t, exitFailed, "snapshot resume", "another history") // the operator is wrong
 	c.checkBackupIsUntouched(m, files)

@@ -148,6 +148,9 @@ func (a *openedArchive) replayEach(
 	if plan.IsEarlier {
 		fmt.Fprintln(con.Stderr, "warning: "+earlierMomentNote(plan.Time))
 	}
+	for _, warning := range plan.OtherHistories() {
+		fmt.Fprintln(con.Stderr, "warning: "+warning)
+	}
 	for _, end := range plan.EarlyEnds {
 		fmt.Fprintln(con.Stderr, "warning: "+earlyEndNote(end.Cell, end.Time))
 	}

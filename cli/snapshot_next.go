@@ -147,6 +147,9 @@ func printRestored(w io.Writer, r restoredJSON) {
 	if r.IsEarlier {
 		fmt.Fprintf(w, "\nNote: %s.\n", earlierMomentNote(r.At))
 	}
+	for _, warning := range r.OtherHistories {
+		fmt.Fprintf(w, "\nWarning: %s.\n", warning)
+	}
 	for _, end := range r.EarlyEnds {
 		fmt.Fprintf(w, "\nWarning: %s.\n", earlyEndNote(end.Cell, end.Time))
 	}

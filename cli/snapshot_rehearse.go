@@ -126,6 +126,7 @@ func (out *rehearsedJSON) restoreCells(ctx context.Context, con *console, c *reh
 		if r.IsEarlier {
 			out.Warnings = append(out.Warnings, earlierMomentNote(r.At))
 		}
+		out.Warnings = append(out.Warnings, r.OtherHistories...)
 		for _, end := range r.EarlyEnds {
 			out.Warnings = append(out.Warnings, earlyEndNote(end.Cell, end.Time))
 		}

@@ -3,6 +3,7 @@ package cli
 import (
 	"fmt"
 	"io"
+	"slices"
 	"time"
 
 	"github.com/baton-cluster/baton/admin"
@@ -63,7 +64,7 @@ func printBackupStatus(w io.Writer, st admin.Status, now time.Time) {
 			formatDays(max(b.ClockStepUS, -b.ClockStepUS)), direction)
 	}
 	for _, p := range b.Unreachable {
-		if !b.Halted || p.Error != b.Error {
+		if !slices.Contains(b.Copies, p.Node) {
 			fmt.Fprintf(w, "  node %s cannot use the target of the backups: %s\n", p.Node, p.Error)
 		}
 	}

@@ -84,3 +84,24 @@ func (c *Cluster) checkReachable(ctx context.Context, req *wire.JoinReq) error {
 	}
 	return nil
 }
+
+// checkOriginalIsGone refuses, with PREDECESSOR_ALIVE, a new address for a server that still responds at its former one. The
+// joining node runs on a clone of that server's disk, and would cut the server off.
+func (c *Cluster) checkOriginalIsGone(ctx context.Context, req *wire.JoinReq) error {
+	s, err := c.group.Server(req.GetNode())
+	if err != nil {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, c.cfg.Timings.Heartbeat)
+	defer cancel()
+	there, err := c.queryPeer(ctx, s.Addr)
+	if err != nil || there.GetNode() != req.GetNode() || there.GetAddr() == req.GetAddr() { // both addresses may lead to the joiner
+		return nil
+	}
+	return wire.Errorf(
+		wire.Code_PREDECESSOR_ALIVE,
+		"node %s runs at %s already, so this data directory is a copy: start a copy only where it cannot reach its original's cluster",
+		req.GetName(),
+		s.Addr,
+	)
+}

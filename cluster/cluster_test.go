@@ -403,6 +403,19 @@ func TestAddressChange(t *testing.T) {
 	sameState(t, nodes)
 }
 
+// TestCloneDoesNotTakeTheAddressOfItsOriginal: the clone of a running server asks the leader for its new address.
+func TestCloneDoesNotTakeTheAddressOfItsOriginal(t *testing.T) {
+	t.Parallel()
+	nodes := newCluster(t, 3, steady)
+	leader, _ := leaderOf(t, nodes)
+	for _, n := range nodes {
+		err := leader.c.checkOriginalIsGone(testCtx(t), &wire.JoinReq{Node: n.id.ID, Name: n.name, Addr: "127.0.0.1:1"})
+		if wire.CodeOf(err) != wire.Code_PREDECESSOR_ALIVE {
+			t.Errorf("the clone of %s: %v", n.name, err)
+		}
+	}
+}
+
 func TestWhileLeaderAndTransfer(t *testing.T) {
 	t.Parallel()
 	var leading atomic.Int32

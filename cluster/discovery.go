@@ -80,7 +80,9 @@ func (c *Cluster) watchMembership(ctx context.Context) {
 	for env.Sleep(ctx, c.cfg.Clock, c.cfg.Timings.RPC) == nil {
 		c.group.Transport().CloseConnsToRemovedServers()
 		c.recordPeers()
-		if id, _ := c.Leader(); id != "" {
+		own, err := c.group.Server(c.cfg.ID)
+		isDisplaced := err == nil && own.Addr != c.cfg.Advertise // by a copy, while this node did not respond
+		if id, _ := c.Leader(); id != "" && !isDisplaced {
 			c.settled.recordOutcome(nil)
 			continue
 		}
@@ -293,7 +295,7 @@ func (c *Cluster) queryPeers(ctx context.Context, peers []string) (answers []*wi
 // belong together.
 func isPermanentRefusal(err error) bool {
 	switch wire.CodeOf(err) {
-	case wire.Code_NOT_AUTHORISED, wire.Code_WRONG_CLUSTER, wire.Code_WRONG_VERSION, wire.Code_ID_USED:
+	case wire.Code_NOT_AUTHORISED, wire.Code_WRONG_CLUSTER, wire.Code_WRONG_VERSION, wire.Code_ID_USED, wire.Code_PREDECESSOR_ALIVE:
 		return true
 	}
 	return false

@@ -165,6 +165,9 @@ func (c *Cluster) serveJoin(ctx context.Context, req *wire.JoinReq) (*wire.JoinR
 	if err := c.checkReachable(ctx, req); err != nil {
 		return nil, err
 	}
+	if err := c.checkOriginalIsGone(ctx, req); err != nil {
+		return nil, err
+	}
 	err := c.group.Voters().WithChangeLock(func() error {
 		if err := c.Levels.checkJoiner(req); err != nil {
 			return err

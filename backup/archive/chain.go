@@ -19,6 +19,8 @@ type Chain struct {
 	Bases, Segments, Cut []File
 	// Copies has the copies of the manifest that seem whole.
 	Copies []ManifestCopy
+	// ForkNotices has the index of each PutForkNotice.
+	ForkNotices []uint64
 	// Manifest says what the cell has uploaded. It is nil if that is not known.
 	Manifest *wire.ArchiveManifest
 }
@@ -32,15 +34,22 @@ func ListFiles(ctx context.Context, t backup.Target, prefix string) ([]*Chain, e
 	}
 	var files []File
 	var copies []ManifestCopy
+	notices := map[ChainID][]uint64{}
 	for name, size := range sizes {
 		if f, ok := ParseName(name); ok {
 			f.Bytes = size
 			files = append(files, f)
 		} else if c, ok := parseCopyName(name); ok && c.Bytes == size {
 			copies = append(copies, c)
+		} else if chain, index, ok := parseForkNotice(name); ok {
+			notices[chain] = append(notices[chain], index)
 		}
 	}
-	return groupFiles(files, copies...), nil
+	chains := groupFiles(files, copies...)
+	for _, c := range chains {
+		c.ForkNotices = slices.Sorted(slices.Values(notices[c.ID]))
+	}
+	return chains, nil
 }
 
 func groupFiles(files []File, copies ...ManifestCopy) []*Chain {

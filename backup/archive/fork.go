@@ -4,9 +4,14 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"fmt"
+	"regexp"
 	"slices"
+	"strconv"
+	"strings"
 	"time"
 
+	"github.com/baton-cluster/baton/backup"
 	"github.com/baton-cluster/baton/fsm"
 	"github.com/baton-cluster/baton/internal/wire"
 )
@@ -36,11 +41,11 @@ type OwnLog struct {
 	Stamp func(index uint64) (stamp uint32, ok bool)
 }
 
-// FindForeign returns a file that cannot have come from the given log. Of a copy of the manifest it returns only the index,
+// FindForeign returns the first file that cannot have come from the given log. Of a copy of the manifest it returns only the index,
 // as Last. The result is certain only if the node has applied all entries that were committed before the listing.
 func (c *Chain) FindForeign(own OwnLog) (foreign File, ok bool) {
 	files := c.Files()
-	for i, f := range slices.Backward(files) {
+	for i, f := range files {
 		if f.Last > own.Applied || f.First > own.Shipped+1 {
 			return f, true
 		}
@@ -52,6 +57,47 @@ func (c *Chain) FindForeign(own OwnLog) (foreign File, ok bool) {
 	}
 	index := c.NewestCopy().Index
 	return File{Last: index}, index > own.Applied
+}
+
+// forkNoticeInfix follows the chain's prefix in the name of a notice that a node has halted. The name ends with an index.
+const forkNoticeInfix = "other-history."
+
+var forkNoticePattern = regexp.MustCompile(
+	`^` + regexp.QuoteMeta(NamePrefix) + `([0-9a-f]+)\.([a-z0-9-]+)\.([0-9a-f]+)\.` + regexp.QuoteMeta(forkNoticeInfix) + `(\d+)$`,
+)
+
+// PutForkNotice tells the readers of a chain that another history of it exists, which shares the entries up to an index.
+func PutForkNotice(ctx context.Context, t backup.Target, chain ChainID, index uint64) error {
+	const text = "A node has found that this chain continues another history than its own, and has stopped its uploads.\n"
+	return t.Put(ctx, fmt.Sprintf("%s%s%012d", chain.Prefix(), forkNoticeInfix, index), strings.NewReader(text))
+}
+
+func parseForkNotice(name string) (chain ChainID, index uint64, ok bool) {
+	m := forkNoticePattern.FindStringSubmatch(name)
+	if m == nil {
+		return ChainID{}, 0, false
+	}
+	index, err := strconv.ParseUint(m[4], 10, 64)
+	return ChainID{m[1], m[2], m[3]}, index, err == nil
+}
+
+// OtherHistories returns a warning for each notice of another history that concerns the plan's moment.
+func (p Plan) OtherHistories() (warnings []string) {
+	for _, cut := range p.Cuts {
+		end := cut.Base.Last
+		if n := len(cut.Segments); n > 0 {
+			end = cmp.Or(cut.Until.Index, cut.Segments[n-1].Last)
+		}
+		for _, index := range cut.Chain.ForkNotices {
+			if index < end {
+				warnings = append(warnings, fmt.Sprintf(
+					"after index %d, cell %s has had a second history, as after a clone or a rollback of a machine. "+
+						"This backup has the one that was uploaded first: check that it is the one that you want",
+					index, cut.Chain.ID.Cell))
+			}
+		}
+	}
+	return warnings
 }
 
 // fork is the first entry in which two segments of a chain differ.

@@ -166,8 +166,11 @@ func (a *Archiver) Status() admin.BackupStatus {
 		status.Chains = []admin.ChainStatus{chain}
 	}
 	status.Error = a.problem(v.policy)
-	if err := a.guard.halted(v); err != nil && (leads || err != errCopy) {
+	if err := a.guard.halted(v); err != nil && (leads || v.progress.GetForeign() != nil) {
 		status.Halted, status.Error = true, err.Error()
+	}
+	if a.guard.mayBeCopy(v) {
+		status.Copies = []string{a.cfg.Name}
 	}
 	status.FailingUS = a.monitor.failingFor().Microseconds()
 	describeManifest(&status, v)

@@ -1,6 +1,7 @@
 package archiver
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -20,9 +21,11 @@ type DataDir interface {
 	ConfirmOriginal() error
 }
 
-var errCopy = errors.New("this node's data directory was copied or moved, so the node uploads nothing. " +
-	"If its original is gone for good, run `baton snapshot resume`. " +
-	"If this is a copy, give it its own target, or none, with `baton settings set backup-to=…`")
+func errCopy(node string) error {
+	return fmt.Errorf("the data directory of %s was copied or moved, so that node uploads nothing. "+
+		"If its original is gone for good, run `baton snapshot resume`. "+
+		"If this is a copy, give it its own target, or none, with `baton settings set backup-to=…`", node)
+}
 
 func errForeign(f *wire.ArchivedFile) error {
 	return fmt.Errorf("the target has another history of this cell, up to index %d, so the cell uploads and deletes nothing. "+
@@ -38,6 +41,8 @@ type historyGuard struct {
 
 	mu     sync.Mutex
 	isCopy bool
+	// refused is the epoch in which this node, as a copy, has found files of its chain at a new target.
+	refused uint64
 }
 
 func newHistoryGuard(cfg *Config) *historyGuard {
@@ -50,24 +55,47 @@ func (g *historyGuard) halted(v view) error {
 		return errForeign(f)
 	}
 	if g.mayBeCopy(v) {
-		return errCopy
+		return errCopy(g.cfg.Name)
 	}
 	return nil
 }
 
-// mayBeCopy reports whether the chain of v may belong to the original of this node. That doubt ends for good if the chain
-// has not begun, if an operator says so, or if another node has uploaded entries that this node applied after its start.
+// mayBeCopy reports whether the chain of v may belong to the original of this node. That doubt ends for good if an operator
+// says so, if another node has uploaded entries that this node applied after its start, or by mayBegin.
 func (g *historyGuard) mayBeCopy(v view) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	isContinued := v.progress.GetIndex() > max(g.copied, v.progress.GetStart()) // a gap is no upload
-	if g.isCopy && (v.awaitsManifest() || isContinued || v.progress.GetResumed() > g.copied) {
-		g.isCopy = false
-		if err := g.cfg.DataDir.ConfirmOriginal(); err != nil {
-			g.cfg.Logger.Warn("after its next start, the node will again take itself for a copy", "err", err)
-		}
+	if isContinued || v.progress.GetResumed() > g.copied {
+		g.confirmOriginal()
+	}
+	if v.awaitsManifest() { // only a listing tells whether the target is the original's
+		return g.isCopy && v.progress != nil && g.refused == v.progress.GetEpoch()
 	}
 	return g.isCopy
+}
+
+// mayBegin reports whether this node may begin to use the target of v, which has the given files of its chain. A copy may
+// only if there are none.
+func (g *historyGuard) mayBegin(v view, chain *archive.Chain) bool {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if len(chain.Files()) == 0 {
+		g.confirmOriginal()
+	}
+	g.refused = v.progress.GetEpoch()
+	return !g.isCopy
+}
+
+// confirmOriginal is called with mu held.
+func (g *historyGuard) confirmOriginal() {
+	if !g.isCopy {
+		return
+	}
+	g.isCopy = false
+	if err := g.cfg.DataDir.ConfirmOriginal(); err != nil {
+		g.cfg.Logger.Warn("after its next start, the node will again take itself for a copy", "err", err)
+	}
 }
 
 // list returns the files of the chain of v whose names begin with prefix, after check has accepted them.
@@ -83,22 +111,23 @@ func (g *historyGuard) list(ctx context.Context, to *connection, v view, prefix 
 		return nil, err
 	}
 	chain := append(chains, &archive.Chain{ID: v.chain})[0]
-	return chain, g.check(ctx, v, chain)
+	return chain, g.check(ctx, to, v, chain)
 }
 
 // check fails if files that were just listed under v have another history. It commits that finding, because the proof
-// goes when the log is trimmed.
-func (g *historyGuard) check(ctx context.Context, v view, chain *archive.Chain) error {
+// goes when the log is trimmed. It also leaves a notice at the target, where nothing else shows that this history exists.
+func (g *historyGuard) check(ctx context.Context, to *connection, v view, chain *archive.Chain) error {
 	if _, found := g.findForeign(chain); found {
 		if err := g.cfg.Log.Barrier(ctx); err != nil { // a later leader may have uploaded the file
 			return err
 		}
 		if f, found := g.findForeign(chain); found {
 			foreign := &wire.ArchivedFile{First: f.First, Last: f.Last}
-			return errors.Join(
-				errForeign(foreign),
-				g.cfg.note(ctx, v, &wire.NoteArchive{Kind: &wire.NoteArchive_Foreign{Foreign: foreign}}),
-			)
+			noticeErr := to.call(ctx, v.policy, func(ctx context.Context, t backup.Target) error {
+				return archive.PutForkNotice(ctx, t, v.chain, min(v.progress.GetIndex(), cmp.Or(f.First, f.Last)-1))
+			})
+			noteErr := g.cfg.note(ctx, v, &wire.NoteArchive{Kind: &wire.NoteArchive_Foreign{Foreign: foreign}})
+			return errors.Join(errForeign(foreign), noteErr, noticeErr)
 		}
 	}
 	return g.halted(g.cfg.view())

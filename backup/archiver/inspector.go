@@ -45,7 +45,7 @@ func (in *inspector) inspect(ctx context.Context, v view) (pause time.Duration, 
 		return 0, err
 	}
 	chain := append(chains, &archive.Chain{ID: v.chain})[0]
-	if err := in.guard.check(ctx, v, chain); err != nil {
+	if err := in.guard.check(ctx, in.to, v, chain); err != nil {
 		return 0, err
 	}
 	pause, err = in.compare(ctx, v, chain)

@@ -127,7 +127,10 @@ func (k *keeper) beginManifest(ctx context.Context, v view) error {
 		return err
 	}
 	chain := append(chains, &archive.Chain{})[0]
-	if err := k.guard.check(ctx, v, chain); err != nil {
+	if !k.guard.mayBegin(v, chain) {
+		return nil // the shipper reports that
+	}
+	if err := k.guard.check(ctx, k.to, v, chain); err != nil {
 		return err
 	}
 	m := chain.DescribeFiles(v.nowUS, v.entryTimeUS)

@@ -42,6 +42,9 @@ func (p *prober) run(ctx context.Context) {
 		isSame := v.progress.GetEpoch() == probed.progress.GetEpoch() && v.progress.NeedsBase() == probed.progress.NeedsBase()
 		if isCopy := p.guard.mayBeCopy(v); isCopy != wasCopy {
 			wasCopy, due = isCopy, 0
+			if isCopy { // the next upload of another node ends the doubt
+				_ = p.cfg.note(ctx, v, &wire.NoteArchive{Kind: &wire.NoteArchive_Wanted{Wanted: true}})
+			}
 		}
 		if v.progress == nil || isSame && p.cfg.Clock.Now() < due {
 			continue
@@ -58,7 +61,7 @@ func (p *prober) probeOnce(ctx context.Context, v view) error {
 	if v.progress == nil {
 		return errors.New("the policy has no target")
 	}
-	err := errCopy
+	err := errCopy(p.cfg.Name)
 	if !p.guard.mayBeCopy(v) {
 		err = p.to.call(ctx, v.policy, func(ctx context.Context, t backup.Target) error { return probe(ctx, t, v, p.cfg.Name) })
 	}

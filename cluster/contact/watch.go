@@ -145,10 +145,11 @@ func (w *Watch) publish(now Status) {
 	w.mu.Unlock()
 	switch {
 	case now.CutOff && !before.CutOff:
-		w.cfg.Log.Warn(
-			"this node is cut off from a working majority: it gives up its sessions, and refuses clients",
-			"why", now.Loss.String(),
-		)
+		why := now.Loss.String()
+		if w.cfg.DiskWait() > PatienceRounds*w.cfg.Round {
+			why = "its disk hangs"
+		}
+		w.cfg.Log.Warn("this node is cut off from a working majority: it gives up its sessions, and refuses clients", "why", why)
 	case now.Lag > before.Lag && !now.CutOff:
 		w.cfg.Log.Warn("this node's replica is behind: it gets no new sessions", "keeps_its_sessions", now.Lag != FarBehind)
 	case before.Loss != 0 && now.Loss == 0:

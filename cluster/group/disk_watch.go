@@ -2,6 +2,7 @@ package group
 
 import (
 	"context"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -29,6 +30,8 @@ type diskWatch struct {
 	g *Group
 	// probes carries requests for a write. Each channel is closed after its write.
 	probes chan chan struct{}
+	// hungAt is the last time, by Config.Awake, at which the disk was seen to hang, or nil.
+	hungAt atomic.Pointer[time.Duration]
 }
 
 // probe writes a key to Raft's stable store every Timings.Probe and on request, until ctx ends. If a write fails, or the
@@ -76,6 +79,12 @@ func (w *diskWatch) hangAfter() time.Duration { return w.g.cfg.Timings.IsolateAf
 
 func (w *diskWatch) hangs() bool { return w.g.guard.OldestPendingWriteAge() >= w.hangAfter() }
 
+// hasHungLately reports whether the disk hangs, or did so lately enough to explain the loss of a leadership.
+func (w *diskWatch) hasHungLately() bool {
+	at := w.hungAt.Load()
+	return w.hangs() || at != nil && w.g.cfg.Awake.Now()-*at < w.g.cfg.Timings.Call
+}
+
 // run handles each hang of the disk, until ctx ends.
 func (w *diskWatch) run(ctx context.Context) {
 	for env.Sleep(ctx, w.g.cfg.Clock, max(w.hangAfter()-w.g.guard.OldestPendingWriteAge(), time.Millisecond)) == nil {
@@ -90,16 +99,18 @@ func (w *diskWatch) run(ctx context.Context) {
 func (w *diskWatch) outlastHang(ctx context.Context) {
 	g, t := w.g, w.g.cfg.Timings
 	g.cfg.Log.Warn("a write to the disk hangs: this node steps aside if the other voters can go on, and otherwise waits")
-	isIsolated := false
-	for since := g.cfg.Awake.Now(); ; {
+	isIsolated, othersWorked := false, true
+	for since := g.cfg.Awake.Now() - w.hangAfter(); ; {
+		w.hungAt.Store(new(g.cfg.Awake.Now()))
 		othersWork := w.othersWork(ctx)
-		if !othersWork {
+		if !othersWorked {
 			since = g.cfg.Awake.Now()
 		}
+		othersWorked = othersWork
 		if !w.hangs() {
 			break
 		}
-		alone := w.hangAfter() + g.cfg.Awake.Now() - since
+		alone := g.cfg.Awake.Now() - since
 		if othersWork && alone >= t.IsolateAfter && !isIsolated {
 			isIsolated = true
 			g.setIsolated(true)

@@ -81,7 +81,7 @@ func New(cfg Config, sm StateMachine) *Group {
 	g.prop.expedite = func() { g.trans.Expedite() }
 	g.compactor.init(g.cfg.ID)
 	g.watch.g = g
-	g.disk = diskWatch{g: g, probes: make(chan chan struct{})}
+	g.disk.g, g.disk.probes = g, make(chan chan struct{})
 	g.contact = g.newContactWatch()
 	g.voters = &Voters{g: g, pilotWake: make(chan struct{}, 1)}
 	g.lead.fns = append(g.lead.fns, g.voters.runAutopilot)
@@ -109,6 +109,7 @@ func (g *Group) Open() error {
 	g.wg.Go(func() { g.contact.Run(g.ctx) })
 	if g.cfg.Probe != nil {
 		g.wg.Go(func() { g.watch.run(g.ctx) })
+		g.wg.Go(func() { g.watch.electFirstLeader(g.ctx) })
 	}
 	g.compacts.Go(func() { g.compactLoop(g.ctx) })
 	return nil

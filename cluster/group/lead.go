@@ -123,10 +123,10 @@ func (g *Group) logLoss(r *Term) {
 		level, why = slog.LevelInfo, "it has handed the leadership to "+successor
 	case err != nil || !self.Voter:
 		level, why = slog.LevelInfo, "it is no voter any more"
-	case g.disk.hangs() || g.guard.LastSyncTime() >= g.disk.hangAfter():
+	case g.disk.hasHungLately():
 		why = "its disk has hung"
 	case g.raft.CurrentTerm() > r.elected:
-		why = "another voter has stood for election, and has logged why"
+		why = "another voter has stood for election, because it found this node silent or late"
 	default:
 		why = fmt.Sprintf("no majority has responded for %v, or this process has not run", g.raftTimings().Lease)
 	}

@@ -5,6 +5,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/hashicorp/raft"
+
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/rpcnet/peer"
 	"github.com/baton-cluster/baton/rpcnet/probe"
@@ -41,6 +43,9 @@ func (g *Group) stallLimit() time.Duration { return g.cfg.Timings.Heartbeat * 9 
 // methodLeaderLost asks a voter whether it, too, has probed the leader with the given id and considers that leader
 // lost.
 var methodLeaderLost = peer.Method[string, bool]{Name: "leader-lost", ServedBy: peer.NodeOfOwnCell}
+
+// noLeader takes the place of a lost leader's id in a group that has just started.
+const noLeader = ""
 
 // lossPollEvery is how often a voter that considers the leader lost asks the other voters whether they agree. It is
 // also how often a voter checks whether a stalled leader has sent a message again.
@@ -82,6 +87,20 @@ func (w *leaderWatch) run(ctx context.Context) {
 		}
 		paused = env.Paused(w.g.cfg.Awake)
 		_ = env.Sleep(ctx, w.g.cfg.Clock, gap)
+	}
+}
+
+// electFirstLeader spares a group that has just started the wait for Raft's timeouts. It starts an early election once a
+// majority of the voters has never heard a leader, and returns when this node has heard one, or has stood itself.
+func (w *leaderWatch) electFirstLeader(ctx context.Context) {
+	g := w.g
+	for env.Sleep(ctx, g.cfg.Clock, g.cfg.Timings.Heartbeat) == nil && w.findsLost(noLeader) {
+		if g.NeedsElection(noLeader) && w.majorityFindsLost(ctx, noLeader) {
+			g.replaceLeader(noLeader, "a majority has started, and has heard no leader", func(string) bool {
+				return w.findsLost(noLeader) && g.NeedsElection(noLeader)
+			})
+			return
+		}
 	}
 }
 
@@ -129,8 +148,12 @@ func describeLoss(finding probe.Finding) string {
 }
 
 // findsLost reports whether this voter currently considers the leader with the given id lost: its latest probe of that
-// leader has led to this conclusion, no leader has been heard since, and this node is still a follower.
+// leader has led to this conclusion, no leader has been heard since, and this node is still a follower. For
+// noLeader, it reports whether this node has neither heard nor been a leader since its start.
 func (w *leaderWatch) findsLost(leader string) bool {
+	if leader == noLeader {
+		return w.g.raft.LastContact().IsZero() && w.g.raft.State() != raft.Leader // a leader that steps down sets that time
+	}
 	loss := w.loss.Load()
 	return loss != nil && loss.leader == leader && w.g.raft.LastContact().Equal(loss.contact) && w.g.NeedsElection(leader)
 }

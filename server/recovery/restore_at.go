@@ -38,6 +38,8 @@ type Restored struct {
 	// EarlyEnds lists the cells whose backups end before the moment. Such a cell was idle, or else its uploads had failed, and
 	// its later writes are missing.
 	EarlyEnds []EarlyEnd `json:"early_ends,omitempty"`
+	// OtherHistories has a warning for each clone or rollback that has had another history than the restored one.
+	OtherHistories []string `json:"other_histories,omitempty"`
 	// TakenBack has a line of text for each later revocation, lock-out and access rule in this cell's log.
 	// The new cluster lacks them.
 	TakenBack []string `json:"taken_back,omitempty"`
@@ -65,5 +67,6 @@ func RestoreAt(ctx context.Context, c NewCluster, at Moment) (Restored, error) {
 	return Restored{
 		SnapshotInfo: info, FromCluster: read.Cluster, ReachedIndex: read.Index, ReachedTime: read.Reached.Time,
 		At: read.Plan.Time, IsEarlier: read.IsEarlier, EarlyEnds: ends, TakenBack: read.TakenBack,
+		OtherHistories: read.OtherHistories(),
 	}, nil
 }

@@ -186,6 +186,11 @@ func (f fixture) testLogoutCanRepeat(t *testing.T) {
 		former.want("")
 		former.do(logout...)
 	}
+	for i := 0; i < 20 && f.Prefix == "login:express:"; i++ { // only there can a site omit the wait
+		b := f.logIn(t, "ada")
+		b.do("hurry")
+		b.want("")
+	}
 }
 
 func (f fixture) testNewID(t *testing.T) {

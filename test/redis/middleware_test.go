@@ -213,6 +213,32 @@ func TestGuide(t *testing.T) {
 	}
 }
 
+func TestSlowRequestOfExpressUndoesNoLogout(t *testing.T) {
+	need(t, apps["Express"].check)
+	addr := startSite(t, "Express", startCluster(t).nodes[0].redis, 3600)
+	ada, tester := logIn(t, addr), &user{T: t, site: addr}
+	slow := make(chan error, 1)
+	go func() {
+		resp, err := ada.Get("http://" + addr + "/slow")
+		if err == nil {
+			_, err = io.ReadAll(resp.Body)
+			_ = resp.Body.Close()
+		}
+		slow <- err
+	}()
+	rig.Eventually(t, "the slow request", func() bool {
+		resp, err := tester.Get("http://" + addr + "/is-slow")
+		rig.Must(t, err)
+		defer resp.Body.Close()
+		body, _ := io.ReadAll(resp.Body)
+		return string(body) == "true"
+	})
+	ada.get("/logout", "nobody 0")
+	tester.get("/release", "released")
+	rig.Must(t, <-slow)
+	ada.get("/", "nobody 0")
+}
+
 // Users read and write while nodes die. The agent beside the application hides that.
 func TestMiddleware(t *testing.T) {
 	c := startCluster(t)

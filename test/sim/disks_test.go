@@ -115,7 +115,7 @@ func TestSharedStallCostsNoSessions(t *testing.T) {
 				}
 				for _, m := range nodes {
 					m.disk.repair()
-					time.Sleep(500 * time.Millisecond)
+					time.Sleep(1200 * time.Millisecond)
 				}
 				write.Wait()
 				s.bump(session)

@@ -51,6 +51,8 @@ export class LoginStore extends session.Store {
   readonly #logins = new WeakMap<object, Login>()
   /** The requests whose responses have not begun. */
   readonly #awaitingResponse = new WeakSet<Request>()
+  /** The calls of `destroy` in progress, by id. A response waits for them, because many sites do not. */
+  readonly #endings = new Map<string, Promise<unknown>>()
 
   /** Throws a TypeError if an option is invalid. */
   constructor(options: LoginStoreOptions) {
@@ -142,7 +144,12 @@ export class LoginStore extends session.Store {
   }
 
   override destroy(sid: string, callback?: Callback): void {
-    callBack(callback, () => this.#client.session(this.#idOf(sid)).destroy())
+    callBack(callback, async () => {
+      const id = this.#idOf(sid)
+      const ending = this.#client.session(id).destroy()
+      this.#endings.set(id, ending)
+      return ending.finally(() => this.#endings.get(id) === ending && this.#endings.delete(id)).then(() => {})
+    })
   }
 
   /**
@@ -170,8 +177,10 @@ export class LoginStore extends session.Store {
       if (typeof req.sessionID !== 'string') return
       const login = this.#loginOf(req)
       const id = this.#idOf(req.sessionID)
-      if (!req.session)
-        return login.id && (id !== login.id || options.unset === 'destroy') ? login.end().then(dropCookie) : undefined
+      if (!req.session) {
+        const mustEnd = login.id && (id !== login.id || options.unset === 'destroy')
+        return mustEnd ? login.end().then(dropCookie) : this.#endings.get(id)
+      }
       if (login.hasFailed && res.statusCode >= 400) return void dropCookie() // the response reports that failure
       const next = this.#encode(login, req.sessionID, req.session)
       const isUninitialized = !login.id && req.sessionID === firstSID && Object.keys(next.keys).length === 1

@@ -34,6 +34,7 @@ const steps = {
     Object.assign(req.session, fields)
   },
   logout: req => call(req, 'destroy'),
+  hurry: req => void req.session.destroy(), // a logout that does not wait
   save: req => call(req, 'save'),
   remember: req => (req.session.cookie.maxAge = 365 * 86_400_000),
   wait: (_, gate) => fetch(site.Gates + gate),

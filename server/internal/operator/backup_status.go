@@ -14,6 +14,7 @@ import (
 func mergeBackupStatus(reports map[string]nodeReport, leader string) (out admin.BackupStatus) {
 	var failures uint64
 	var unreachable []admin.TargetProblem
+	var copies []string
 	for _, id := range slices.Sorted(maps.Keys(reports)) {
 		b := reports[id].Backup
 		if b.Continuous && (!out.Continuous || id == leader) {
@@ -21,11 +22,13 @@ func mergeBackupStatus(reports map[string]nodeReport, leader string) (out admin.
 		}
 		failures += b.Failures
 		unreachable = append(unreachable, b.Unreachable...)
+		copies = append(copies, b.Copies...)
 	}
 	if !out.Continuous {
 		return admin.BackupStatus{}
 	}
 	out.Failures, out.Unreachable, out.Chains = failures, unreachable, reports[leader].Backup.Chains
+	out.Copies = copies
 	return out
 }
 
@@ -71,6 +74,7 @@ func addBackupStatus(sum, cell admin.BackupStatus) admin.BackupStatus {
 	sum.Failures += cell.Failures
 	sum.Gaps += cell.Gaps
 	sum.Chains = slices.Concat(sum.Chains, cell.Chains)
+	sum.Copies = slices.Concat(sum.Copies, cell.Copies)
 	sum.Unreachable = slices.Concat(sum.Unreachable, cell.Unreachable)
 	return sum
 }

@@ -19,5 +19,12 @@ app.get('/write', (req, res, next) => {
   req.session.n = (req.session.n ?? 0) + 1
   eval(redirect)
 })
+let release
+app.get('/slow', (req, res) => {
+  req.session.n = -1
+  release = () => res.send('stored')
+})
+app.get('/is-slow', (req, res) => res.send(String(release !== undefined)))
+app.get('/release', (req, res) => res.send(String(release() && 'released')))
 app.get('/logout', (req, res, next) => req.session.destroy(e => (e ? next(e) : res.redirect('/'))))
 app.listen(port, '127.0.0.1')
