@@ -112,7 +112,7 @@ func (a *Client) RequestBase(ctx context.Context) (BaseRequest, error) {
 	return call(ctx, a, MethodRequestBase, struct{}{})
 }
 
-// ResumeBackup states that a cell's nodes are no copies of nodes that still exist, so that they upload although their data
+// ResumeBackup states that no other cluster uses the target, so that a cell's nodes upload although their data
 // directories were copied or moved. It returns the ChainStatus.Index that the next upload will at least have. With several
 // cells, use [Client.InCell]. Errors: BAD_REQUEST (the cluster has no continuous backup, or its target has another
 // history), RETRY.

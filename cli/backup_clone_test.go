@@ -84,9 +84,11 @@ func TestCloneLeavesTheBackupOfItsOriginalAlone(t *testing.T) {
 	m, _ := c.start("copy")
 	m.expect(t, exitOK, "session put cart name Hopper")
 	c.awaitHalt(m, "baton snapshot resume")
-	m.expect(t, exitOK, "settings set backup-to=none")
-	m.expect(t, exitOK, "settings set backup-to="+c.path("backups"))
-	c.awaitHalt(m, "baton snapshot resume")
+	for _, target := range []string{c.path("other"), c.path("backups")} {
+		m.expect(t, exitOK, "settings set backup-to=none")
+		m.expect(t, exitOK, "settings set backup-to="+target)
+		c.awaitHalt(m, "baton snapshot resume")
+	}
 	m.expect(t, exitFailed, "snapshot resume", "another history") // the operator is wrong
 	c.checkBackupIsUntouched(m, files)
 }
@@ -118,4 +120,11 @@ func TestMovedNodeResumesItsBackup(t *testing.T) {
 	m, _ = c.start("moved")
 	m.await(t, "status", "no write is waiting")
 	m.expect(t, exitOK, "snapshot verify backups --live")
+}
+
+func TestNodeThatWasRecoveredFromACopyIsNone(t *testing.T) {
+	c := newClonedNode(t)
+	c.node.expect(t, exitOK, "recover --data copy --yes")
+	m, _ := c.start("copy")
+	m.await(t, "status", "no write is waiting")
 }

@@ -58,7 +58,7 @@ func newSnapshotResumeCmd(con *console) *cobra.Command {
 		Use:   "resume",
 		Short: "Go on with the continuous backup after you have moved a data directory",
 		Long: "A node whose data directory was copied or moved uploads nothing, because its original may still use the\n" +
-			"target. Run this command only if that original is gone for good. Give a copy its own target instead.",
+			"target. Run this command if that original is gone for good, or after you have given the copy its own target.",
 		Example: "  baton snapshot resume",
 		Args:    cobra.NoArgs,
 	})

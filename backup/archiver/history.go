@@ -24,7 +24,7 @@ type DataDir interface {
 func errCopy(node string) error {
 	return fmt.Errorf("the data directory of %s was copied or moved, so that node uploads nothing. "+
 		"If its original is gone for good, run `baton snapshot resume`. "+
-		"If this is a copy, give it its own target, or none, with `baton settings set backup-to=…`", node)
+		"If this is a copy, first give it its own target, or none, with `baton settings set backup-to=…`", node)
 }
 
 func errForeign(f *wire.ArchivedFile) error {
@@ -41,8 +41,6 @@ type historyGuard struct {
 
 	mu     sync.Mutex
 	isCopy bool
-	// refused is the epoch in which this node, as a copy, has found files of its chain at a new target.
-	refused uint64
 }
 
 func newHistoryGuard(cfg *Config) *historyGuard {
@@ -60,42 +58,20 @@ func (g *historyGuard) halted(v view) error {
 	return nil
 }
 
-// mayBeCopy reports whether the chain of v may belong to the original of this node. That doubt ends for good if an operator
-// says so, if another node has uploaded entries that this node applied after its start, or by mayBegin.
+// mayBeCopy reports whether this node may be a copy whose original exists. Only two things end that doubt: an operator's
+// word, and another node's upload of entries that this node has applied after its start. A new target does not, because the
+// one after it may be the original's again.
 func (g *historyGuard) mayBeCopy(v view) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	isContinued := v.progress.GetIndex() > max(g.copied, v.progress.GetStart()) // a gap is no upload
-	if isContinued || v.progress.GetResumed() > g.copied {
-		g.confirmOriginal()
+	if g.isCopy && (isContinued || v.progress.GetResumed() > g.copied) {
+		g.isCopy = false
+		if err := g.cfg.DataDir.ConfirmOriginal(); err != nil {
+			g.cfg.Logger.Warn("after its next start, the node will again take itself for a copy", "err", err)
+		}
 	}
-	if v.awaitsManifest() { // only a listing tells whether the target is the original's
-		return g.isCopy && v.progress != nil && g.refused == v.progress.GetEpoch()
-	}
-	return g.isCopy
-}
-
-// mayBegin reports whether this node may begin to use the target of v, which has the given files of its chain. A copy may
-// only if there are none.
-func (g *historyGuard) mayBegin(v view, chain *archive.Chain) bool {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	if len(chain.Files()) == 0 {
-		g.confirmOriginal()
-	}
-	g.refused = v.progress.GetEpoch()
-	return !g.isCopy
-}
-
-// confirmOriginal is called with mu held.
-func (g *historyGuard) confirmOriginal() {
-	if !g.isCopy {
-		return
-	}
-	g.isCopy = false
-	if err := g.cfg.DataDir.ConfirmOriginal(); err != nil {
-		g.cfg.Logger.Warn("after its next start, the node will again take itself for a copy", "err", err)
-	}
+	return g.isCopy && v.progress != nil
 }
 
 // list returns the files of the chain of v whose names begin with prefix, after check has accepted them.

@@ -127,9 +127,6 @@ func (k *keeper) beginManifest(ctx context.Context, v view) error {
 		return err
 	}
 	chain := append(chains, &archive.Chain{})[0]
-	if !k.guard.mayBegin(v, chain) {
-		return nil // the shipper reports that
-	}
 	if err := k.guard.check(ctx, k.to, v, chain); err != nil {
 		return err
 	}

@@ -3,6 +3,9 @@ package datadir
 import (
 	"cmp"
 	"encoding/hex"
+	"errors"
+	"io/fs"
+	"os"
 	"path/filepath"
 	"slices"
 	"sync"
@@ -334,5 +337,9 @@ func (r *Record) SetRecovering(id string) error {
 func (r *Record) FinishRecovery(next RecordData) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	// The directory now has a log of its own, so it is no copy of another one.
+	if err := os.Remove(filepath.Join(r.dir, placeFile)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return wire.Errorf(wire.Code_UNAVAILABLE, "the data directory %s cannot be written: %w", r.dir, err)
+	}
 	return r.updateAndSync(func(d *RecordData) { *d = next })
 }
