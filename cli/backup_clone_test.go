@@ -124,7 +124,7 @@ func TestMovedNodeResumesItsBackup(t *testing.T) {
 
 func TestNodeThatWasRecoveredFromACopyIsNone(t *testing.T) {
 	c := newClonedNode(t)
-	c.node.expect(t, exitOK, "recover --data copy --yes")
+	c.node.expect(t, exitOK, "recover --data copy --pki copy/pki --yes")
 	m, _ := c.start("copy")
 	m.await(t, "status", "no write is waiting")
 }
