@@ -257,7 +257,9 @@ func (c *Cluster) OwnPromise(incarnation uint64) lease.Promise {
 func (c *Cluster) FenceElectorate() lease.Electorate {
 	v := c.group.VoterConfigs()
 	earlier, complete := c.formerVoters.setsBefore(env.BootTime(c.cfg.Clock), v.Applied.Index)
-	mayFence := v.NoChangePending() && complete && !c.group.Contact().Status().MayBeReplaced
+	// A deposed leader's director runs until Raft has stored the new term, which takes long on a disk that hangs.
+	leader, _ := c.Leader()
+	mayFence := leader == c.cfg.ID && v.NoChangePending() && complete && !c.group.Contact().Status().MayBeReplaced
 	return lease.Electorate{Config: v.Applied.Index, Voters: v.Applied.Voters, Earlier: earlier, MayFence: mayFence}
 }
 

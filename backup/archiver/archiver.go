@@ -84,7 +84,8 @@ type Archiver struct {
 	terms           atomic.Int32 // the calls of Lead in progress
 }
 
-// New returns an Archiver. If the data directory is a copy, the node must have caught up with its log. New starts no goroutine: see Lead and Probe.
+// New returns an Archiver. If the data directory is a copy, the node must have caught up with its log. New starts no
+// goroutine: see Lead and Probe.
 func New(cfg Config) *Archiver {
 	guard := newHistoryGuard(&cfg)
 	a := &Archiver{

@@ -55,6 +55,17 @@ func (w *diskWatch) probe(ctx context.Context, stable raft.StableStore) {
 	}
 }
 
+// requestProbe makes probe write now, unless a write is pending. It does not block.
+func (w *diskWatch) requestProbe() {
+	if w.g.guard.OldestPendingWriteAge() > 0 {
+		return
+	}
+	select {
+	case w.probes <- make(chan struct{}):
+	default:
+	}
+}
+
 func (w *diskWatch) serveDiskWorks(ctx context.Context, _ struct{}) (bool, error) {
 	if w.hangs() || w.g.CannotAppend() {
 		return false, nil

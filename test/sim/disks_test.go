@@ -86,16 +86,16 @@ func (s *stage) badDisk(story string, ill *machine, p part, err error) {
 	s.healthy()
 }
 
-// TestSharedStallCostsNoSessions: the storage under all voters stalls, in use or idle, and recovers for one after the other.
+// TestSharedStallCostsNoSessions: the storage under two or all of three voters stalls, in use or idle, and recovers for one after the other.
 // No node can do better than another, so all wait, and say that they are not ready.
 func TestSharedStallCostsNoSessions(t *testing.T) {
-	for _, voters := range []int{2, 3} {
-		sceneOfVoters(t, voters, func(s *stage) {
-			nodes := s.byRole()[:voters]
-			session := s.openAt("s", nodes[voters-1], time.Hour)
+	for _, stalled := range []int{2, 3} {
+		sceneOfVoters(t, 3, func(s *stage) {
+			nodes := s.byRole()[:stalled]
+			session := s.openAt("s", nodes[stalled-1], time.Hour)
 			for _, isInUse := range []bool{true, false} {
 				before := s.status()
-				if isInUse && voters > 2 { // this follower lacks the last commit
+				if isInUse && stalled > 2 { // this follower lacks the last commit
 					nodes[1].disk.break_(nil, true)
 					s.bump(session)
 				}
@@ -122,14 +122,14 @@ func TestSharedStallCostsNoSessions(t *testing.T) {
 				time.Sleep(goesOnWithin)
 				if after := s.status(); !after.Healthy || !maps.Equal(incarnationsOf(before), incarnationsOf(after)) {
 					s.t.Errorf(
-						"%d voters, in use %v: a node has lost its sessions, or these are wrong: %q",
-						voters,
+						"%d disks, in use %v: a node has lost its sessions, or these are wrong: %q",
+						stalled,
 						isInUse,
 						after.Troubles(0),
 					)
 				}
 			}
-			s.expectCount(session, fmt.Sprint(2+voters))
+			s.expectCount(session, fmt.Sprint(2+stalled))
 		})
 	}
 }
