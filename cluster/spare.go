@@ -52,10 +52,10 @@ func (c *Cluster) SpareBytes(ctx context.Context) uint64 {
 
 var methodDataBytes = peer.Method[struct{}, uint64]{Name: "cluster.data-bytes", ServedBy: peer.NodeOfOwnCell}
 
-// FreedAtLeader returns by how many bytes the live data in the leader's replica is smaller than in this node's replica.
-// A node whose disk is too full to accept entries learns in this way that it is missing deletions. The result is 0 if
-// the leader has no less data, or does not respond.
-func (c *Cluster) FreedAtLeader(ctx context.Context) uint64 {
+// GrowthAtLeader returns by how many bytes the live data in the leader's replica is larger than in this node's replica.
+// A negative result tells a node whose disk is too full to accept entries that it is missing deletions. The result is 0
+// if the leader does not respond.
+func (c *Cluster) GrowthAtLeader(ctx context.Context) int64 {
 	_, addr := c.Leader()
 	if addr == "" {
 		return 0
@@ -64,6 +64,5 @@ func (c *Cluster) FreedAtLeader(ctx context.Context) uint64 {
 	if err != nil {
 		return 0
 	}
-	own := diskspace.DataBytes(c.fsm)
-	return own - min(leaders, own)
+	return int64(leaders) - int64(diskspace.DataBytes(c.fsm))
 }

@@ -51,7 +51,7 @@ func (n *Node) watchDisk(context.Context) error {
 		EndIncarnation: n.onIsolated,
 		Departing:      n.departure.UnderWay,
 		Alive:          n.liveness.alive,
-		FreedAtLeader:  n.cluster.FreedAtLeader,
+		GrowthAtLeader: n.cluster.GrowthAtLeader,
 		View:           n.cluster.FSM().View,
 		Propose:        n.cluster.ProposeWait,
 		Clock:          n.cfg.Clock,

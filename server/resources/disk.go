@@ -26,7 +26,8 @@ const (
 // DrainReason is the requester of the drain of a node whose disk is low.
 const DrainReason = "its low disk"
 
-// DiskWatch keeps the log informed whether this node's disk is low, and lets the node step aside. All fields are required.
+// DiskWatch keeps the log informed whether this node's disk is low, and lets the node step aside. All exported
+// fields are required.
 type DiskWatch struct {
 	ID     string // of this node
 	Volume *Volume
@@ -37,12 +38,14 @@ type DiskWatch struct {
 	Departing func() bool
 	// Alive is gossip's view of a node.
 	Alive func(id string) (alive, known bool)
-	// FreedAtLeader returns by how many bytes the leader's data is smaller than this node's, or 0 if that is unknown.
-	FreedAtLeader func(context.Context) uint64
-	View          func(func(*state.Reader))
-	Propose       func(context.Context, ...*wire.Command) ([]*wire.Result, error)
-	Clock         env.Clock
-	Log           *slog.Logger
+	// GrowthAtLeader returns the bytes of the leader's data minus those of this node's, or 0 if that is unknown.
+	GrowthAtLeader func(context.Context) int64
+	View           func(func(*state.Reader))
+	Propose        func(context.Context, ...*wire.Command) ([]*wire.Result, error)
+	Clock          env.Clock
+	Log            *slog.Logger
+
+	peakGrowth int64 // the largest GrowthAtLeader since the disk became full
 }
 
 // Run watches the disk until ctx ends. It may begin before the worker has registered.
@@ -84,14 +87,18 @@ func (w *DiskWatch) isNeeded() (needed bool) {
 	return needed
 }
 
-// missesDeletions reports whether the disk is too full for the entries that would free it.
+// missesDeletions reports whether the disk is too full for the entries that would free it. That is not so if more
+// growth precedes the deletions than the ballast has space for. The node then keeps that space for a snapshot.
 func (w *DiskWatch) missesDeletions(ctx context.Context) bool {
 	if w.Volume.State() != wire.DiskFull {
+		w.peakGrowth = 0
 		return false
 	}
 	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
 	defer cancel()
-	return w.FreedAtLeader(ctx) >= w.Volume.Size().Floor()/4
+	growth, size := w.GrowthAtLeader(ctx), w.Volume.Size()
+	w.peakGrowth = max(w.peakGrowth, growth)
+	return -growth >= int64(size.Floor()/4) && w.peakGrowth <= int64(size.Ballast())
 }
 
 func (w *DiskWatch) seemsAlive(id string) bool {

@@ -134,13 +134,26 @@ func (v *Volume) measure() {
 		v.crampedAt = now
 	}
 	switch {
-	case v.free < floor, v.stranded, v.repairBytes > 0:
+	case v.isBelow(floor), v.stranded, v.repairBytes > 0:
 		v.setState(wire.DiskFull)
 	case v.free < v.size.Reserve(), v.IsLow() && now-v.crampedAt < recoveryTime:
 		v.setState(wire.DiskLow)
 	default:
 		v.setState(wire.DiskOK)
 	}
+}
+
+// isBelow reports whether the free space is less than floor. The space of a released ballast counts as free only while
+// the cell needs this node. Otherwise growth would take that space, and leave none for the snapshot that frees the disk.
+func (v *Volume) isBelow(floor uint64) bool {
+	if v.free < floor {
+		return true
+	}
+	withBallast := floor + v.size.Ballast()
+	if v.needed || !v.cfg.KeepsBallast || v.free >= withBallast {
+		return false
+	}
+	return v.free+v.cfg.Ballast.Bytes() < withBallast
 }
 
 // readFreeSpace takes a file system that cannot be measured for an endless one: its writes report their own errors.

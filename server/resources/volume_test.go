@@ -72,7 +72,9 @@ func TestVolumeStates(t *testing.T) {
 			{free: 31, needed: true, state: wire.DiskFull},
 			{free: 200, wait: time.Minute, state: wire.DiskOK},
 			{free: 224, state: wire.DiskOK, ballast: 64},
-			{free: 0, state: wire.DiskLow},
+			{free: 0, needed: true, state: wire.DiskLow},
+			{free: 64, state: wire.DiskFull},
+			{free: 104, state: wire.DiskLow},
 		} {
 			d.free.Store(step.free * mib)
 			time.Sleep(step.wait)
@@ -133,11 +135,11 @@ func TestBallastFileTakesDisk(t *testing.T) {
 
 // testCell is a store with two voters, w1 and w2, each of which watches its disk.
 type testCell struct {
-	freed atomic.Uint64 // at the leader
-	mu    sync.Mutex
-	store *store.Store
-	disks map[string]*testDisk
-	ended atomic.Int64 // calls of EndIncarnation
+	growth atomic.Int64 // at the leader
+	mu     sync.Mutex
+	store  *store.Store
+	disks  map[string]*testDisk
+	ended  atomic.Int64 // calls of EndIncarnation
 }
 
 func (c *testCell) propose(_ context.Context, cmds ...*wire.Command) ([]*wire.Result, error) {
@@ -171,8 +173,8 @@ func startTestCell(t *testing.T, voters ...string) *testCell {
 		w := &DiskWatch{
 			ID: id, Volume: c.disks[id].open(), Incarnation: res[0].GetEpoch, EndIncarnation: func() { c.ended.Add(1) },
 			Departing: func() bool { return false }, Alive: func(string) (bool, bool) { return true, true },
-			FreedAtLeader: func(context.Context) uint64 { return c.freed.Load() },
-			View:          c.view, Propose: c.propose, Clock: env.OSClock{}, Log: slog.New(slog.DiscardHandler),
+			GrowthAtLeader: func(context.Context) int64 { return c.growth.Load() },
+			View:           c.view, Propose: c.propose, Clock: env.OSClock{}, Log: slog.New(slog.DiscardHandler),
 		}
 		go w.Run(t.Context())
 	}
@@ -229,10 +231,45 @@ func TestFullNodeUsesBallastForDeletions(t *testing.T) {
 		if disk.Bytes() == 0 {
 			t.Error("the ballast has gone, although nothing was deleted")
 		}
-		c.freed.Store(10 * mib)
+		c.growth.Store(-10 * mib)
 		time.Sleep(time.Minute)
 		if disk.Bytes() != 0 {
 			t.Error("the ballast stays, so the node cannot store the deletions")
+		}
+	})
+}
+
+// TestGrowthLeavesTheSpaceOfTheBallast: a compaction has released the ballast, and the cell grows on without needing
+// this node.
+func TestGrowthLeavesTheSpaceOfTheBallast(t *testing.T) {
+	d := newTestDisk(300*mib, 64*mib)
+	v := d.open()
+	v.Check(false)
+	d.free.Store(20 * mib)
+	if !v.FitsCompaction(10*mib) || d.Bytes() != 0 {
+		t.Fatal("the compaction has not released the ballast")
+	}
+	for v.FitsEntries(mib) {
+		d.free.Store(d.free.Load() - mib)
+	}
+	if !v.FitsCatchUp(64 * mib) {
+		t.Errorf("the log has left %d MiB, too little for a snapshot of the ballast's size", d.free.Load()/mib)
+	}
+}
+
+// TestFullNodeKeepsBallastForASnapshot: the entries before the deletions would use up the ballast, and free nothing.
+func TestFullNodeKeepsBallastForASnapshot(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := startTestCell(t, "w1", "w2", "w3")
+		disk := c.disks["w1"]
+		time.Sleep(time.Minute)
+		disk.free.Store(20 * mib)
+		for _, growth := range []int64{100 * mib, -800 * mib} {
+			c.growth.Store(growth)
+			time.Sleep(time.Minute)
+		}
+		if disk.Bytes() == 0 {
+			t.Error("the ballast has gone to entries that do not fit")
 		}
 	})
 }
