@@ -4,7 +4,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
-	"net"
+	"os"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -32,12 +32,14 @@ type Agent struct {
 	cutOff atomic.Bool
 	// paced is set if the node that responded last throttles the agent's user.
 	paced atomic.Bool
+	// rtt estimates the round trip to the nodes, in nanoseconds. Each login sets it, and a dial that times out raises it.
+	rtt atomic.Int64
 }
 
 const (
 	// lanes is how many connections to the cluster an agent keeps.
 	lanes = 4
-	// responseTimeout is the initial timeout for a login or a response, after which the request is
+	// responseTimeout is how much longer than the last response the next one may take, before the request is
 	// retried at another node. The shortest client timeouts are three seconds. The timeout doubles
 	// while no node responds, as during an election.
 	responseTimeout    = time.Second
@@ -61,8 +63,9 @@ type lane struct {
 
 	mu           sync.Mutex
 	calls        []*call
-	sent         int       // number of calls sent on this connection
-	lastResponse time.Time // time of the last response
+	sent         int           // number of calls sent on this connection
+	lastResponse time.Time     // time of the last response
+	timeout      time.Duration // for the next response
 	ended        bool
 }
 
@@ -137,11 +140,8 @@ var errAgentClosed = wire.Errorf(wire.Code_SHUTTING_DOWN, "the agent is closing"
 func (l *lane) keepConnected() {
 	timeout := responseTimeout
 	for ; l.a.ctx.Err() == nil; l.expireCalls(callTimeout) {
-		c, err := l.connectToAnyNode(timeout)
+		c, err := l.connectToAnyNode()
 		if err != nil {
-			if slow := net.Error(nil); errors.As(err, &slow) && slow.Timeout() {
-				timeout = min(2*timeout, responseTimeoutMax)
-			}
 			if errors.Is(err, errRevoked) {
 				l.expireCalls(0)
 			}
@@ -152,7 +152,10 @@ func (l *lane) keepConnected() {
 			}
 			continue
 		}
-		answered, err := l.serveLink(c, timeout)
+		if l.isIdle() {
+			timeout = responseTimeout
+		}
+		answered, err := l.serveLink(c, timeout+c.rtt)
 		if answered {
 			timeout = responseTimeout
 			l.a.cutOff.Store(false)
@@ -177,7 +180,7 @@ func (l *lane) keepConnected() {
 // to that node. It starts at l.at, and dials the next node after a delay, or once all earlier
 // dials have failed (as in RFC 8305). Otherwise a lost machine would delay the calls for the
 // whole timeout.
-func (l *lane) connectToAnyNode(timeout time.Duration) (first *link, err error) {
+func (l *lane) connectToAnyNode() (first *link, err error) {
 	type result struct {
 		c   *link
 		at  int
@@ -192,9 +195,7 @@ func (l *lane) connectToAnyNode(timeout time.Duration) (first *link, err error) 
 		if first == nil && begun < len(nodes) && (lead == nil || ended == begun) {
 			at := (from + begun) % len(nodes)
 			go func() {
-				ctx, cancel := context.WithTimeout(ctx, timeout)
-				defer cancel()
-				c, err := nodes[at].dial(ctx)
+				c, err := l.a.dial(ctx, nodes[at])
 				results <- result{c, at, err}
 			}()
 			begun, lead = begun+1, time.After(l.dialDelay((at+1)%len(nodes)))
@@ -224,6 +225,20 @@ func (l *lane) connectToAnyNode(timeout time.Duration) (first *link, err error) 
 		return nil, errors.Join(errRevoked, err)
 	}
 	return nil, err
+}
+
+// dial connects to a node. It gives up soon, so that the caller can try another node, but each timeout makes the next
+// dial wait longer, because the line may be slow.
+func (a *Agent) dial(ctx context.Context, node Remote) (*link, error) {
+	timeout := min(responseTimeout+time.Duration(a.rtt.Load()), dialTime)
+	c, err := node.dialWithin(ctx, timeout)
+	switch {
+	case err == nil:
+		a.rtt.Store(int64(c.rtt))
+	case errors.Is(err, os.ErrDeadlineExceeded), errors.Is(err, context.DeadlineExceeded):
+		a.rtt.Store(int64(timeout))
+	}
+	return c, err
 }
 
 // errRevoked fails the commands and subscriptions of an agent's clients at
@@ -263,7 +278,7 @@ func (a *Agent) warnUnreachable(err error) {
 }
 
 // serveLink sends calls and receives responses until the connection fails or a response is overdue.
-// It reports whether any response arrived.
+// The timeout is for the first response. serveLink reports whether any response arrived.
 func (l *lane) serveLink(c *link, timeout time.Duration) (answered bool, err error) {
 	l.mu.Lock()
 	for _, each := range l.calls[:l.sent] {
@@ -272,6 +287,7 @@ func (l *lane) serveLink(c *link, timeout time.Duration) (answered bool, err err
 		}
 	}
 	l.sent = 0
+	l.timeout = timeout
 	l.mu.Unlock()
 	over := make(chan error, 1)
 	go func() { over <- l.receiveResponses(c, &answered) }()
@@ -285,7 +301,7 @@ func (l *lane) serveLink(c *link, timeout time.Duration) (answered bool, err err
 		case <-l.wake:
 			continue
 		case <-ticker.C:
-			if l.isOverdue(timeout) {
+			if l.isOverdue() {
 				err = errors.New("the node does not answer in time")
 				break
 			}
@@ -303,12 +319,18 @@ func (l *lane) serveLink(c *link, timeout time.Duration) (answered bool, err err
 	return answered, err
 }
 
-// isOverdue reports whether a call is older than timeout and the node has sent no response within
-// timeout. While the node responds to earlier calls, a retry would only be slower.
-func (l *lane) isOverdue(timeout time.Duration) bool {
+func (l *lane) isIdle() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.sent > 0 && time.Since(l.calls[0].since) > timeout && time.Since(l.lastResponse) > timeout
+	return len(l.calls) == 0
+}
+
+// isOverdue reports whether a call is older than l.timeout and the node has sent no response within
+// that time. While the node responds to earlier calls, a retry would only be slower.
+func (l *lane) isOverdue() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.sent > 0 && time.Since(l.calls[0].since) > l.timeout && time.Since(l.lastResponse) > l.timeout
 }
 
 // sendUnsentCalls sends the calls that are not yet sent on this connection.
@@ -371,6 +393,7 @@ func (l *lane) receiveResponses(c *link, answered *bool) error {
 		l.calls = l.calls[1:]
 		l.sent--
 		l.lastResponse = time.Now()
+		l.timeout = min(responseTimeout+l.lastResponse.Sub(first.since), responseTimeoutMax)
 		*answered = true
 		l.mu.Unlock()
 		first.done(answer.GetAnswer(), refused)

@@ -24,7 +24,7 @@ type Remote struct {
 	Dial func(ctx context.Context, addr string) (net.Conn, error)
 }
 
-// dialTime bounds connecting and authenticating.
+// dialTime bounds each round trip of connecting and authenticating.
 const dialTime = 5 * time.Second
 
 // reply is a parsed server reply. An array has items, a null has no content, and other kinds have
@@ -75,17 +75,22 @@ type link struct {
 	net.Conn
 	r *bufio.Reader
 	w *bufio.Writer
+	// rtt is how long the last round trip of the login took.
+	rtt time.Duration
 }
 
-func (m Remote) dial(ctx context.Context) (*link, error) {
-	ctx, cancel := context.WithTimeout(ctx, dialTime)
+func (m Remote) dial(ctx context.Context) (*link, error) { return m.dialWithin(ctx, dialTime) }
+
+// dialWithin connects and logs in. That takes up to five round trips, and the timeout applies to each.
+func (m Remote) dialWithin(ctx context.Context, timeout time.Duration) (*link, error) {
+	connecting, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	if m.Dial == nil {
 		m.Dial = func(ctx context.Context, addr string) (net.Conn, error) {
 			return new(net.Dialer).DialContext(ctx, "tcp", addr)
 		}
 	}
-	c, err := m.Dial(ctx, m.Addr)
+	c, err := m.Dial(connecting, m.Addr)
 	if err != nil {
 		return nil, err
 	}
@@ -93,9 +98,9 @@ func (m Remote) dial(ctx context.Context) (*link, error) {
 		c = tls.Client(c, m.TLS)
 	}
 	l := &link{Conn: c, r: bufio.NewReaderSize(c, 64<<10), w: bufio.NewWriterSize(c, 64<<10)}
-	// The deadline also covers the TLS handshake, which starts with the first command.
-	stop := context.AfterFunc(ctx, func() { _ = c.SetDeadline(time.Unix(1, 0)) })
-	if err = l.logIn(m); !stop() && err == nil {
+	stop := context.AfterFunc(ctx, func() { _ = c.Close() })
+	err = l.logIn(m, timeout)
+	if !stop() {
 		err = ctx.Err()
 	}
 	if err != nil {
@@ -110,7 +115,13 @@ func (m Remote) dial(ctx context.Context) (*link, error) {
 
 // logIn authenticates and selects the database. A final PING verifies that the server responds and
 // needs no further authentication.
-func (l *link) logIn(m Remote) error {
+func (l *link) logIn(m Remote, timeout time.Duration) error {
+	if c, ok := l.Conn.(*tls.Conn); ok {
+		_ = c.SetDeadline(time.Now().Add(timeout))
+		if err := c.Handshake(); err != nil {
+			return err
+		}
+	}
 	var commands [][]string
 	switch {
 	case m.Password != "" && m.User != "":
@@ -126,17 +137,20 @@ func (l *link) logIn(m Remote) error {
 		for i, a := range command {
 			args[i] = []byte(a)
 		}
+		sent := time.Now()
+		_ = l.SetDeadline(sent.Add(timeout))
 		r, err := l.roundTrip(args...)
 		if err != nil {
 			return err
 		}
+		l.rtt = time.Since(sent)
 		if err := r.err(); err != nil && command[0] != "SELECT" && m.PasswordIn != "" {
 			return fmt.Errorf("%w (set its password in %s)", err, m.PasswordIn)
 		} else if err != nil {
 			return err
 		}
 	}
-	return nil
+	return l.SetDeadline(noDeadline)
 }
 
 func (l *link) roundTrip(args ...[]byte) (reply, error) {

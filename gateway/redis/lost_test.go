@@ -92,12 +92,12 @@ func TestAgentGivesUp(t *testing.T) {
 // have as much to do then.
 func TestABusyNodeIsNotOverdue(t *testing.T) {
 	long := time.Now().Add(-time.Minute)
-	l := &lane{calls: []*call{{since: long}}, sent: 1, lastResponse: time.Now()}
-	if l.isOverdue(30 * time.Second) {
+	l := &lane{calls: []*call{{since: long}}, sent: 1, lastResponse: time.Now(), timeout: 30 * time.Second}
+	if l.isOverdue() {
 		t.Error("the node has just answered")
 	}
 	l.lastResponse = long
-	if !l.isOverdue(30 * time.Second) {
+	if !l.isOverdue() {
 		t.Error("the node is silent")
 	}
 }
@@ -169,21 +169,25 @@ func TestCheck(t *testing.T) {
 // A node that accepts connections and says nothing, as one whose process is stopped, does not
 // keep an agent from the others, however patient that has become.
 func TestAgentPassesAMuteNode(t *testing.T) {
-	mute, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer mute.Close()
-	_, addr := start(t, Config{Backend: newMemory()})
-	l := &lane{a: &Agent{ctx: t.Context(), nodes: []Remote{{Addr: mute.Addr().String()}, {Addr: "127.0.0.1:1"}, {Addr: addr}}}}
-	c, err := l.connectToAnyNode(time.Hour)
-	if err != nil || l.at != 2 {
-		t.Fatalf("the agent is at node %d: %v", l.at, err)
-	}
-	defer c.Close()
-	if r, err := c.roundTrip([]byte("PING")); err != nil || string(r.text) != "PONG" {
-		t.Errorf("the connection answers %q, %v", r.text, err)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		node := New(Config{Backend: newMemory()})
+		defer node.Close()
+		mute := Remote{Dial: func(context.Context, string) (net.Conn, error) {
+			c, _ := net.Pipe()
+			return c, nil
+		}}
+		working := Remote{Dial: func(context.Context, string) (net.Conn, error) { return dialWithDelay(node, 0), nil }}
+		l := &lane{a: &Agent{ctx: t.Context(), nodes: []Remote{mute, {}, working}}}
+		began := time.Now()
+		c, err := l.connectToAnyNode()
+		if waited := time.Since(began); err != nil || l.at != 2 || waited >= responseTimeout {
+			t.Fatalf("after %v the agent is at node %d: %v", waited, l.at, err)
+		}
+		defer c.Close()
+		if r, err := c.roundTrip([]byte("PING")); err != nil || string(r.text) != "PONG" {
+			t.Errorf("the connection answers %q, %v", r.text, err)
+		}
+	})
 }
 
 // farListener is a listener whose clients wait for each reply, as over a long way.

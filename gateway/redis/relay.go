@@ -122,13 +122,13 @@ var errGap = errors.New("the node does not have all messages since the last one"
 
 // serveNode forwards a node's messages until the connection fails.
 func (r *relay) serveNode(node Remote) error {
-	l, err := node.dialWithShortTimeout(r.ctx)
+	l, err := r.s.c.s.agent.dial(r.ctx, node)
 	if err != nil {
 		return err
 	}
 	defer l.Close()
 	defer context.AfterFunc(r.ctx, func() { _ = l.Close() })()
-	_ = l.SetDeadline(time.Now().Add(responseTimeout))
+	_ = l.SetDeadline(time.Now().Add(responseTimeout + l.rtt))
 	from, err := l.roundTrip([]byte("BATON.FOLLOW"), strconv.AppendUint(nil, r.at, 10))
 	if err != nil {
 		return err
@@ -148,7 +148,7 @@ func (r *relay) serveNode(node Remote) error {
 	defer stop()
 	go r.sendPings(ctx)
 	for {
-		_ = l.SetReadDeadline(time.Now().Add(2 * responseTimeout))
+		_ = l.SetReadDeadline(time.Now().Add(2*responseTimeout + l.rtt))
 		f, err := l.readReply(0)
 		if err != nil {
 			return err
@@ -310,7 +310,7 @@ func (a *Agent) forwardPubSub(args [][]byte) (reply, error) {
 
 // sendCommand sends a node one command on a new connection.
 func (a *Agent) sendCommand(node Remote, args [][]byte) (reply, error) {
-	l, err := node.dialWithShortTimeout(a.ctx)
+	l, err := a.dial(a.ctx, node)
 	if err != nil {
 		return reply{}, err
 	}
@@ -318,11 +318,4 @@ func (a *Agent) sendCommand(node Remote, args [][]byte) (reply, error) {
 	defer context.AfterFunc(a.ctx, func() { _ = l.Close() })()
 	_ = l.SetDeadline(time.Now().Add(responseTimeoutMax)) // the node waits for all other nodes
 	return l.roundTrip(args...)
-}
-
-// dialWithShortTimeout dials with a short timeout, so that the caller can try another node.
-func (m Remote) dialWithShortTimeout(ctx context.Context) (*link, error) {
-	ctx, cancel := context.WithTimeout(ctx, 2*responseTimeout)
-	defer cancel()
-	return m.dial(ctx)
 }
