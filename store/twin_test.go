@@ -471,6 +471,13 @@ func (w *twin) removeWorker(c *wire.RemoveWorker) *wire.Result {
 	}
 	w.drainOver(r, "the worker left")
 	delete(w.workers, c.Id)
+	for _, heir := range w.workers {
+		for _, p := range r.ExpiryApps {
+			if !isCovered(p, slices.Concat(heir.Apps, heir.FormerApps)) {
+				heir.ExpiryApps = shortestPrefixes(append([]string{p}, heir.ExpiryApps...))
+			}
+		}
+	}
 	return code(wire.Code_OK)
 }
 
@@ -1117,7 +1124,8 @@ func (w *twin) expire(c *wire.Expire) *wire.Result {
 	if r.Epoch == c.Epoch {
 		res.Code = wire.Code_RETRY
 		if !twinInUse(r) && r.TtlUs != wire.TTLNeverUS && r.ExpiresUs <= w.cluster.TimeUs {
-			if r.ExpiresUs = w.ttlEnd(r); r.ExpiresUs > w.cluster.TimeUs {
+			if end := w.ttlEnd(r); end > w.cluster.TimeUs {
+				r.ExpiresUs = end
 				res.Code, res.TimeUs = wire.Code_OK, r.ExpiresUs
 				return res
 			}
@@ -1201,6 +1209,19 @@ func (w *twin) reportLag(c *wire.ReportLag) *wire.Result {
 	return res
 }
 
+func isCovered(prefix string, by []string) bool {
+	return slices.ContainsFunc(by, func(other string) bool { return strings.HasPrefix(prefix, other) })
+}
+
+func shortestPrefixes(all []string) (list []string) {
+	for _, p := range slices.Sorted(slices.Values(all)) {
+		if !isCovered(p, list) {
+			list = append(list, p)
+		}
+	}
+	return list
+}
+
 func (w *twin) reportApps(c *wire.ReportApps) *wire.Result {
 	if slices.Contains(c.Prefixes, "") {
 		return code(wire.Code_BAD_REQUEST)
@@ -1208,20 +1229,9 @@ func (w *twin) reportApps(c *wire.ReportApps) *wire.Result {
 	if !w.valid(c.Owner) {
 		return code(wire.Code_STALE_INCARNATION)
 	}
-	covered := func(p string, by []string) bool {
-		return slices.ContainsFunc(by, func(other string) bool { return strings.HasPrefix(p, other) })
-	}
-	reduce := func(all []string) (list []string) {
-		for _, p := range slices.Sorted(slices.Values(all)) {
-			if !covered(p, list) {
-				list = append(list, p)
-			}
-		}
-		return list
-	}
-	row, apps := w.workers[c.Owner.Worker], reduce(c.Prefixes)
-	expiry := reduce(
-		append(slices.DeleteFunc(slices.Clone(row.ExpiryApps), func(p string) bool { return covered(p, apps) }), c.ExpiryPrefixes...),
+	row, apps := w.workers[c.Owner.Worker], shortestPrefixes(c.Prefixes)
+	expiry := shortestPrefixes(
+		append(slices.DeleteFunc(slices.Clone(row.ExpiryApps), func(p string) bool { return isCovered(p, apps) }), c.ExpiryPrefixes...),
 	)
 	if slices.Equal(apps, row.Apps) && slices.Equal(expiry, row.ExpiryApps) {
 		return &wire.Result{Duplicate: true}
