@@ -210,7 +210,7 @@ func (f *cellsFixture) testLists(t *testing.T) {
 			t.Errorf("the status at %s is %+v", node, st)
 		}
 		f.run(t, node, exitOK, "status", `b +active +2048`, `first +n1 `, `b +n6 `)
-		f.run(t, node, exitOK, "status", `first +n1 .* alive`, `b +n6 .* alive`)
+		f.run(t, node, exitOK, "status --wide", `first +n1 .* alive`, `b +n6 .* alive`)
 		f.run(t, node, exitOK, "status", `first +active( +\d+)+ +n[123] `, `b +active( +\d+)+ +n[456] `)
 		f.run(t, node, exitOK, "verify", "^ok", "4096 slots checked", "hashes of cell first.* n1=", "hashes of cell b.* n6=")
 		f.run(t, node, exitOK, "report", "n1", "n6")

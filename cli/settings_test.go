@@ -21,6 +21,7 @@ import (
 func TestSettings(t *testing.T) {
 	t.Parallel()
 	m, _ := startForCommands(t, newMachine(t), "--init", "--name=n1", "--set=identity-bytes=7MiB,sleep-after=2m,redis-budget=3GiB")
+	m.expect(t, exitOK, "status --wait-healthy 1m --nodes 1")
 	m.expect(
 		t,
 		exitOK,
