@@ -110,7 +110,7 @@ func handleAlarms(mux *handlers.Mux, handle func(string, func(*handlers.Tx, inpu
 	})
 	mux.OnAlarm(func(tx *handlers.Tx, name string, _ []byte) error {
 		if text, fails := strings.CutPrefix(name, "fail-"); fails {
-			return handlers.Permanent(errors.New(strings.ToUpper(text)))
+			return errors.New(strings.ToUpper(text))
 		}
 		return countWork(tx)
 	})
