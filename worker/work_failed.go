@@ -174,7 +174,20 @@ func (w *Worker) resolveFailure(tx *handler.Tx, payload []byte) ([]byte, error) 
 	if err != nil {
 		return nil, err
 	}
-	return proto.Marshal(&wire.TimerState{Failures: former.GetFailures(), Failure: former.GetFailure(), Kept: former.GetKept()})
+	return proto.Marshal(summarizeFailure(former, req.GetStep()))
+}
+
+// summarizeFailure returns the reply of wire.ResolveMethod. The session stores that reply beyond the end of the work, so
+// only a check, which ends no work, gets the text of the error (P10).
+func summarizeFailure(state *wire.TimerState, step wire.ResolveFailure_Step) *wire.TimerState {
+	summary := &wire.TimerState{Failures: state.GetFailures(), Kept: &wire.FailedWork{NeedsRetry: state.GetKept().GetNeedsRetry()}}
+	if state.GetFailure() != nil {
+		summary.Failure = &wire.Reply{Code: state.GetFailure().GetCode()}
+	}
+	if step == wire.ResolveFailure_STEP_CHECK {
+		summary.Kept.Error = state.GetKept().GetError()
+	}
+	return summary
 }
 
 // planRetryNow returns the change that makes failed work due, with short pauses again. It stays listed until it gets further.

@@ -242,7 +242,7 @@ const TaskReportMethod = "baton.task.report"
 const TaskCallMethod = "baton.task.call"
 
 // ResolveMethod is the method with which a node retries or discards FailedWork. Its payload is a ResolveFailure.
-// The reply is a TimerState with the record of failures from before the call, or empty if the session does not list that failure.
+// The reply is a TimerState that summarizes the failures from before the call, or empty if the session does not list that failure.
 const ResolveMethod = "baton.failure.resolve"
 
 // IsReservedMethod reports whether a method name is reserved for Baton. Applications can
