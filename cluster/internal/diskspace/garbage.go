@@ -28,10 +28,14 @@ type garbageGauge struct {
 	settled uint64
 }
 
+// recordData records the present size of the live data, in bytes. Data that is written and deleted between two calls
+// does not count as deleted.
+func (g *garbageGauge) recordData(data uint64) { g.peak = max(g.peak, data) }
+
 // isDue records the present sizes of the live data and of the database's files, both in bytes, and reports whether a
 // compaction is due. If lowDisk is set, far less garbage suffices.
 func (g *garbageGauge) isDue(data, files uint64, lowDisk bool) bool {
-	g.peak = max(g.peak, data)
+	g.recordData(data)
 	g.settled = min(g.settled, files)
 	gone := g.goneBytes(data)
 	if lowDisk {

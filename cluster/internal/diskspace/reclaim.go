@@ -178,6 +178,7 @@ func (r *Reclaimer) update(change func(*ReclaimStatus)) {
 func (r *Reclaimer) Run(ctx context.Context) {
 	measured := r.clock.Now()
 	for env.Sleep(ctx, r.clock, erasureCheckEvery) == nil {
+		r.garbage.recordData(DataBytes(r.fsm))
 		var err error
 		// Free disk space first, because an erasure needs free space and a leader.
 		if low := r.group.DiskState() != wire.DiskOK; low || r.clock.Now()-measured >= reclaimCheckEvery {
