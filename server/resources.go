@@ -45,17 +45,18 @@ func (c *Config) measureDisk() (resources.Disk, uint64, error) {
 // watchDisk begins before the node has joined its cluster, because a node whose disk is full waits there for space.
 func (n *Node) watchDisk(context.Context) error {
 	watch := &resources.DiskWatch{
-		ID:             n.id,
-		Volume:         n.volume,
-		Incarnation:    n.worker.Incarnation,
-		EndIncarnation: n.onIsolated,
-		Departing:      n.departure.UnderWay,
-		Alive:          n.liveness.alive,
-		GrowthAtLeader: n.cluster.GrowthAtLeader,
-		View:           n.cluster.FSM().View,
-		Propose:        n.cluster.ProposeWait,
-		Clock:          n.cfg.Clock,
-		Log:            n.cfg.Log,
+		ID:              n.id,
+		Volume:          n.volume,
+		Incarnation:     n.worker.Incarnation,
+		EndIncarnation:  n.onIsolated,
+		Departing:       n.departure.UnderWay,
+		Alive:           n.liveness.alive,
+		GrowthAtLeader:  n.cluster.GrowthAtLeader,
+		SpareAtMajority: n.cluster.SpareBytes,
+		View:            n.cluster.FSM().View,
+		Propose:         n.cluster.ProposeWait,
+		Clock:           n.cfg.Clock,
+		Log:             n.cfg.Log,
 	}
 	n.volume.Check(true) // the ballast exists before the node serves
 	n.spawn(func() { watch.Run(n.ctx) })

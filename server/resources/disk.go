@@ -40,10 +40,12 @@ type DiskWatch struct {
 	Alive func(id string) (alive, known bool)
 	// GrowthAtLeader returns the bytes of the leader's data minus those of this node's, or 0 if that is unknown.
 	GrowthAtLeader func(context.Context) int64
-	View           func(func(*state.Reader))
-	Propose        func(context.Context, ...*wire.Command) ([]*wire.Result, error)
-	Clock          env.Clock
-	Log            *slog.Logger
+	// SpareAtMajority asks the voters, and returns the free bytes above the reserve that a majority of them has.
+	SpareAtMajority func(context.Context) uint64
+	View            func(func(*state.Reader))
+	Propose         func(context.Context, ...*wire.Command) ([]*wire.Result, error)
+	Clock           env.Clock
+	Log             *slog.Logger
 
 	peakGrowth int64 // the largest GrowthAtLeader since the disk became full
 }
@@ -53,7 +55,7 @@ func (w *DiskWatch) Run(ctx context.Context) {
 	healthyAt, notFullAt := w.Clock.Now(), w.Clock.Now()
 	for ; ctx.Err() == nil; _ = env.Sleep(ctx, w.Clock, diskCheckEvery) {
 		w.Volume.ExpectDeletions(w.missesDeletions(ctx))
-		state, now := w.Volume.Check(w.isNeeded()), w.Clock.Now()
+		state, now := w.Volume.Check(w.isNeeded(ctx)), w.Clock.Now()
 		if state == wire.DiskOK {
 			healthyAt = now
 		}
@@ -73,7 +75,11 @@ func (w *DiskWatch) Run(ctx context.Context) {
 }
 
 // isNeeded reports whether the cell can do nothing but delete, or could not commit without this node.
-func (w *DiskWatch) isNeeded() (needed bool) {
+func (w *DiskWatch) isNeeded(ctx context.Context) (needed bool) {
+	// Voters whose disks have filled at the same time cannot commit their reports, so the replica may not know of them.
+	if w.Volume.IsLow() && w.SpareAtMajority(ctx) == 0 {
+		return true
+	}
 	w.View(func(st *state.Reader) {
 		_, voters := st.Voters()
 		others := 0

@@ -135,7 +135,8 @@ func TestBallastFileTakesDisk(t *testing.T) {
 
 // testCell is a store with two voters, w1 and w2, each of which watches its disk.
 type testCell struct {
-	growth atomic.Int64 // at the leader
+	growth atomic.Int64  // at the leader
+	spare  atomic.Uint64 // at a majority
 	mu     sync.Mutex
 	store  *store.Store
 	disks  map[string]*testDisk
@@ -157,6 +158,7 @@ func (c *testCell) view(fn func(*state.Reader)) {
 
 func startTestCell(t *testing.T, voters ...string) *testCell {
 	c := &testCell{store: store.New(), disks: map[string]*testDisk{}}
+	c.spare.Store(300 * mib)
 	c.store.SetVoters(1, voters)
 	_, _ = c.propose(
 		t.Context(),
@@ -173,8 +175,9 @@ func startTestCell(t *testing.T, voters ...string) *testCell {
 		w := &DiskWatch{
 			ID: id, Volume: c.disks[id].open(), Incarnation: res[0].GetEpoch, EndIncarnation: func() { c.ended.Add(1) },
 			Departing: func() bool { return false }, Alive: func(string) (bool, bool) { return true, true },
-			GrowthAtLeader: func(context.Context) int64 { return c.growth.Load() },
-			View:           c.view, Propose: c.propose, Clock: env.OSClock{}, Log: slog.New(slog.DiscardHandler),
+			GrowthAtLeader:  func(context.Context) int64 { return c.growth.Load() },
+			SpareAtMajority: func(context.Context) uint64 { return c.spare.Load() },
+			View:            c.view, Propose: c.propose, Clock: env.OSClock{}, Log: slog.New(slog.DiscardHandler),
 		}
 		go w.Run(t.Context())
 	}
@@ -270,6 +273,20 @@ func TestFullNodeKeepsBallastForASnapshot(t *testing.T) {
 		}
 		if disk.Bytes() == 0 {
 			t.Error("the ballast has gone to entries that do not fit")
+		}
+	})
+}
+
+// TestVotersThatFillTogetherUseTheirBallast: the other voters have no space either, but the log does not say so.
+func TestVotersThatFillTogetherUseTheirBallast(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := startTestCell(t, "w1", "w2", "w3")
+		time.Sleep(time.Minute)
+		c.spare.Store(0)
+		c.disks["w1"].free.Store(0)
+		time.Sleep(time.Minute)
+		if c.ended.Load() != 0 {
+			t.Error("the node counts as full, although the cell needs the space of its ballast")
 		}
 	})
 }
