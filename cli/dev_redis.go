@@ -40,12 +40,12 @@ func (a *devAgent) listen(f *localcluster.Cluster) error {
 	return nil
 }
 
-// run serves Redis clients until ctx ends.
+// run serves Redis clients until ctx ends. It waits for no pending command, because the nodes end too.
 func (a *devAgent) run(ctx context.Context) error {
 	if a.addr == "" {
 		return nil
 	}
-	err := serveAgent(ctx, &a.con, a.listener, agentFlags{user: "default"}, a.nodes, "", slog.LevelWarn)
+	err := serveAgent(ctx, ctx.Done(), &a.con, a.listener, agentFlags{user: "default"}, a.nodes, "", slog.LevelWarn)
 	if ctx.Err() != nil {
 		return nil
 	}

@@ -155,7 +155,7 @@ func (p *program) commandGroups() []commandGroup {
 		{"Run", []*cobra.Command{
 			newDevCmd(con, p.page, p.mux != nil),
 			p.newStartCmd(),
-			newAgentCmd(con),
+			p.newAgentCmd(),
 			newSuperviseCmd(con),
 		}},
 		{

@@ -23,7 +23,7 @@ type agentFlags struct {
 	nodes                                    []string
 }
 
-func newAgentCmd(con *console) *cobra.Command {
+func (p *program) newAgentCmd() *cobra.Command {
 	var a agentFlags
 	cmd := &cobra.Command{
 		Use:   "agent",
@@ -46,11 +46,11 @@ func newAgentCmd(con *console) *cobra.Command {
 	)
 	f.StringVar(&a.ca, "nodes-ca", "", "file with the authority of the nodes' certificates, in PEM, where their port speaks TLS")
 	f.StringVar(&a.logLevel, "log-level", "warn", "debug, info, warn or error; with --json the log is in JSON")
-	cmd.RunE = con.wrapRun(func(ctx context.Context, _ []string) error { return runAgent(ctx, con, a) })
+	cmd.RunE = p.console.wrapRun(func(ctx context.Context, _ []string) error { return p.runAgent(ctx, a) })
 	return cmd
 }
 
-func runAgent(ctx context.Context, con *console, a agentFlags) error {
+func (p *program) runAgent(ctx context.Context, a agentFlags) error {
 	errs := []error{checkAddrs("--redis", []string{a.listen}), checkAddrs("--nodes", a.nodes)}
 	if len(a.nodes) == 0 {
 		errs = append(errs, errors.New("--nodes is required"))
@@ -62,7 +62,7 @@ func runAgent(ctx context.Context, con *console, a agentFlags) error {
 	if err := errors.Join(errs...); err != nil {
 		return usageError{err, "baton agent"}
 	}
-	password, err := (&redisFlags{passwordFile: a.passwordFile}).readPassword(con)
+	password, err := (&redisFlags{passwordFile: a.passwordFile}).readPassword(&p.console)
 	if err != nil {
 		return err
 	}
@@ -77,15 +77,29 @@ func runAgent(ctx context.Context, con *console, a agentFlags) error {
 		}
 		nodes = append(nodes, redis.Remote{Addr: addr, User: a.user, Password: password, PasswordIn: "BATON_REDIS_PASSWORD", TLS: conf})
 	}
-	// The check comes first, so that an agent with a wrong password takes no client from a running one.
-	if err := redis.CheckLogin(ctx, nodes); err != nil {
-		return localError{fmt.Errorf("the nodes refuse the agent: %w", err)}
+	if err := checkNodes(ctx, a.listen, nodes); err != nil {
+		return localError{err}
 	}
 	l, err := listenShared(ctx, a.listen)
 	if err != nil {
 		return localError{fmt.Errorf("--redis: %w", err)}
 	}
-	return serveAgent(ctx, con, l, a, nodes, password, level)
+	return serveAgent(ctx, p.secondSignal, &p.console, l, a, nodes, password, level)
+}
+
+// checkNodes keeps an agent with wrong flags from taking the clients of a running agent. The first agent on an address
+// may start before the nodes do.
+func checkNodes(ctx context.Context, listen string, nodes []redis.Remote) error {
+	err := redis.CheckLogin(ctx, nodes)
+	switch {
+	case err == nil:
+		return nil
+	case !errors.Is(err, redis.ErrUnreachable):
+		return fmt.Errorf("the nodes refuse the agent: %w", err)
+	case hasListener(ctx, listen):
+		return fmt.Errorf("this agent does not replace the one on %s, because %w; check --nodes, and try again", listen, err)
+	}
+	return nil
 }
 
 // checkAgentExposure refuses a listen address outside loopback unless a password is set.
@@ -99,9 +113,10 @@ func checkAgentExposure(addr, password string) error {
 	return nil
 }
 
-// serveAgent serves Redis clients on l until ctx ends.
+// serveAgent serves Redis clients on l until ctx ends, and then answers their pending commands. Closing stop ends that wait.
 func serveAgent(
 	ctx context.Context,
+	stop <-chan struct{},
 	con *console,
 	l net.Listener,
 	a agentFlags,
@@ -120,7 +135,7 @@ func serveAgent(
 	go func() { served <- server.Serve(l) }()
 	con.logf("the agent serves Redis clients on %s", l.Addr())
 	<-ctx.Done()
-	server.Drain(nil)
+	server.Drain(stop)
 	server.Close()
 	backend.Close()
 	server.Wait()

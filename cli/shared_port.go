@@ -5,6 +5,7 @@ import (
 	"context"
 	"net"
 	"syscall"
+	"time"
 
 	"golang.org/x/sys/unix"
 )
@@ -25,4 +26,14 @@ func listenShared(ctx context.Context, addr string) (net.Listener, error) {
 		_ = socket.Control(preferSecondListener)
 	}
 	return l, nil
+}
+
+// hasListener reports whether a process accepts connections on a TCP address of this machine.
+func hasListener(ctx context.Context, addr string) bool {
+	c, err := (&net.Dialer{Timeout: time.Second}).DialContext(ctx, "tcp", addr)
+	if err != nil {
+		return false
+	}
+	_ = c.Close()
+	return true
 }

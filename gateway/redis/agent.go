@@ -3,6 +3,7 @@ package redis
 import (
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"os"
 	"strings"
@@ -40,13 +41,18 @@ const (
 	// lanes is how many connections to the cluster an agent keeps.
 	lanes = 4
 	// responseTimeout is how much longer than the last response the next one may take, before the request is
-	// retried at another node. The shortest client timeouts are three seconds. The timeout doubles
-	// while no node responds, as during an election.
-	responseTimeout    = time.Second
-	responseTimeoutMax = 8 * time.Second
-	// callTimeout bounds a request's wait over all nodes. It exceeds the clients' timeouts, and
-	// keeps abandoned requests from piling up while no node responds.
-	callTimeout = 70 * time.Second
+	// retried at another node. The shortest client timeouts are three seconds.
+	responseTimeout = time.Second
+	// slowResponse is the longest wait that counts as normal. A response that was slower does not raise the next timeout
+	// further, and a call that waits longer causes a warning.
+	slowResponse = 8 * time.Second
+	// callTimeout bounds a request's wait over all nodes. Its client has had an error by then, so the request is not
+	// sent again: a write could undo what the application has written since.
+	callTimeout = defaultPatience
+	// attemptTimeoutMax bounds the timeouts of a login and of a response, which double with each attempt that times out.
+	// The earlier attempts take as long again, so a longer attempt would end after callTimeout. With a lower bound, all
+	// attempts could fail on a line that works.
+	attemptTimeoutMax = callTimeout / 2
 	// dialLead is how long a dial may take before the next node is dialled in
 	// parallel.
 	dialLead = 100 * time.Millisecond
@@ -152,15 +158,20 @@ func (l *lane) keepConnected() {
 			}
 			continue
 		}
+		l.expireCalls(callTimeout)
 		if l.isIdle() {
 			timeout = responseTimeout
 		}
 		answered, err := l.serveLink(c, timeout+c.rtt)
-		if answered {
+		switch {
+		case answered:
 			timeout = responseTimeout
 			l.a.cutOff.Store(false)
 			clear(l.left)
-		} else if timeout = min(2*timeout, responseTimeoutMax); timeout == responseTimeoutMax {
+		case errors.Is(err, os.ErrDeadlineExceeded):
+			timeout = min(2*timeout, attemptTimeoutMax)
+		}
+		if l.longestWait() > slowResponse {
 			l.a.warnUnreachable(err)
 		}
 		l.a.log.Debug("the agent switches to another node", "from", l.a.nodes[l.at].Addr, "err", err)
@@ -176,67 +187,87 @@ func (l *lane) keepConnected() {
 	}
 }
 
+// dialResult is the outcome of one dial of the node with the index at.
+type dialResult struct {
+	c   *link
+	at  int
+	err error
+}
+
 // connectToAnyNode returns a connection to the first node that accepts the login, and sets l.at
 // to that node. It starts at l.at, and dials the next node after a delay, or once all earlier
-// dials have failed (as in RFC 8305). Otherwise a lost machine would delay the calls for the
-// whole timeout.
-func (l *lane) connectToAnyNode() (first *link, err error) {
-	type result struct {
-		c   *link
-		at  int
-		err error
-	}
+// nodes have failed (as in RFC 8305). Otherwise a lost machine would delay the calls for the
+// whole timeout. It fails when each node has failed once.
+func (l *lane) connectToAnyNode() (*link, error) {
 	ctx, cancel := context.WithCancel(l.a.ctx)
 	defer cancel()
-	nodes, results, from := l.a.nodes, make(chan result), l.at
+	nodes, results := l.a.nodes, make(chan dialResult)
 	var lead <-chan time.Time // fires when the next node is to be dialled; nil once it has fired
-	refusals := 0
-	for begun, ended := 0, 0; ended < begun || first == nil && begun < len(nodes); {
-		if first == nil && begun < len(nodes) && (lead == nil || ended == begun) {
-			at := (from + begun) % len(nodes)
-			go func() {
-				c, err := l.a.dial(ctx, nodes[at])
-				results <- result{c, at, err}
-			}()
-			begun, lead = begun+1, time.After(l.dialDelay((at+1)%len(nodes)))
+	var err error
+	refused := map[int]bool{} // for each node that has failed, whether it has refused the password
+	for begun := 0; len(refused) < len(nodes); {
+		if begun < len(nodes) && (lead == nil || len(refused) == begun) {
+			at := (l.at + begun) % len(nodes)
+			l.a.wg.Go(func() { l.a.dialRepeatedly(ctx, at, results) })
+			begun++
+			lead = time.After(l.dialDelay((at + 1) % len(nodes)))
 		}
 		select {
 		case <-lead:
 			lead = nil
+		case <-ctx.Done():
+			return nil, ctx.Err()
 		case r := <-results:
-			ended++
-			switch {
-			case r.err != nil:
-				if err = r.err; isWrongPassword(err) {
-					refusals++
-				}
-			case first != nil:
-				_ = r.c.Close()
-			default:
-				first, l.at = r.c, r.at
-				cancel()
+			if r.err == nil {
+				l.at = r.at
+				return r.c, nil
 			}
+			err = r.err
+			refused[r.at] = isWrongPassword(err)
 		}
 	}
-	switch {
-	case first != nil:
-		return first, nil
-	case refusals == len(nodes):
-		return nil, errors.Join(errRevoked, err)
+	for _, isRefusal := range refused {
+		if !isRefusal {
+			return nil, err
+		}
 	}
-	return nil, err
+	return nil, errors.Join(errRevoked, err)
+}
+
+// dialRepeatedly dials one node until that succeeds or ctx ends, and reports each outcome. So a node that restarts is
+// found while the login at a silent node still waits.
+func (a *Agent) dialRepeatedly(ctx context.Context, at int, results chan<- dialResult) {
+	for {
+		c, err := a.dial(ctx, a.nodes[at])
+		select {
+		case results <- dialResult{c, at, err}:
+			if err == nil {
+				return
+			}
+		case <-ctx.Done():
+			if err == nil {
+				_ = c.Close()
+			}
+			return
+		}
+		select {
+		case <-time.After(redialPause):
+		case <-ctx.Done():
+			return
+		}
+	}
 }
 
 // dial connects to a node. It gives up soon, so that the caller can try another node, but each timeout makes the next
-// dial wait longer, because the line may be slow.
+// dial wait twice as long, because the line may be slow.
 func (a *Agent) dial(ctx context.Context, node Remote) (*link, error) {
-	timeout := min(responseTimeout+time.Duration(a.rtt.Load()), dialTime)
+	began, timeout := time.Now(), min(responseTimeout+time.Duration(a.rtt.Load()), attemptTimeoutMax)
 	c, err := node.dialWithin(ctx, timeout)
 	switch {
 	case err == nil:
 		a.rtt.Store(int64(c.rtt))
 	case errors.Is(err, os.ErrDeadlineExceeded), errors.Is(err, context.DeadlineExceeded):
-		a.rtt.Store(int64(timeout))
+		a.rtt.Store(int64(2 * min(timeout, time.Since(began))))
 	}
 	return c, err
 }
@@ -273,9 +304,11 @@ func (l *lane) expireCalls(timeout time.Duration) {
 // warnUnreachable logs once that no node responds.
 func (a *Agent) warnUnreachable(err error) {
 	if a.ctx.Err() == nil && !a.cutOff.Swap(true) {
-		a.log.Warn("no majority of the nodes answers: commands wait", "err", err)
+		a.log.Warn("commands wait, because no node answers in time: check the nodes, and the line to them", "err", err)
 	}
 }
+
+var errOverdue = fmt.Errorf("the node does not answer in time: %w", os.ErrDeadlineExceeded)
 
 // serveLink sends calls and receives responses until the connection fails or a response is overdue.
 // The timeout is for the first response. serveLink reports whether any response arrived.
@@ -302,19 +335,19 @@ func (l *lane) serveLink(c *link, timeout time.Duration) (answered bool, err err
 			continue
 		case <-ticker.C:
 			if l.isOverdue() {
-				err = errors.New("the node does not answer in time")
+				err = errOverdue
 				break
 			}
 			continue
 		case err = <-over:
-			_ = c.Close()
+			c.abort()
 			return answered, err
 		case <-l.a.ctx.Done():
 			err = l.a.ctx.Err()
 		}
 		break
 	}
-	_ = c.Close()
+	c.abort()
 	<-over
 	return answered, err
 }
@@ -323,6 +356,16 @@ func (l *lane) isIdle() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return len(l.calls) == 0
+}
+
+// longestWait returns for how long the oldest pending call has waited, or 0 if there is none.
+func (l *lane) longestWait() time.Duration {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if len(l.calls) == 0 {
+		return 0
+	}
+	return time.Since(l.calls[0].came)
 }
 
 // isOverdue reports whether a call is older than l.timeout and the node has sent no response within
@@ -343,11 +386,12 @@ func (l *lane) sendUnsentCalls(c *link) error {
 	}
 	// Mark the calls as sent first, because their responses may arrive immediately.
 	l.sent = len(l.calls)
+	timeout := max(l.timeout, slowResponse)
 	l.mu.Unlock()
 	if len(calls) == 0 {
 		return nil
 	}
-	_ = c.SetWriteDeadline(now.Add(responseTimeoutMax))
+	_ = c.SetWriteDeadline(now.Add(timeout))
 	for _, each := range calls {
 		name, m := "BATON.QUERY", proto.Message(each.query)
 		if each.write != nil {
@@ -393,7 +437,7 @@ func (l *lane) receiveResponses(c *link, answered *bool) error {
 		l.calls = l.calls[1:]
 		l.sent--
 		l.lastResponse = time.Now()
-		l.timeout = min(responseTimeout+l.lastResponse.Sub(first.since), responseTimeoutMax)
+		l.timeout = min(responseTimeout+l.lastResponse.Sub(first.since), slowResponse)
 		*answered = true
 		l.mu.Unlock()
 		first.done(answer.GetAnswer(), refused)

@@ -2,24 +2,47 @@ package redis
 
 import (
 	"context"
+	"io"
 	"log/slog"
 	"net"
+	"strings"
+	"sync/atomic"
+	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
-// dialWithDelay returns a connection in memory to a server, on which each round trip takes rtt.
-func dialWithDelay(s *Server, rtt time.Duration) net.Conn {
+// line describes the connections in memory between an agent and its nodes.
+type line struct {
+	rtt time.Duration
+	// bytesPerSecond is the speed of each connection in each direction, or 0 if it has no limit.
+	bytesPerSecond int
+	// hasForwarder is set if a program beside the agent accepts each connection at once, and only then dials the node.
+	hasForwarder bool
+	// isCut, if set, makes all dials fail while it is true.
+	isCut *atomic.Bool
+}
+
+// connect returns a connection to a server.
+func (l line) connect(s *Server) net.Conn {
 	client, near := net.Pipe()
 	server, far := net.Pipe()
-	go copyWithDelay(far, near, rtt/2)
-	go copyWithDelay(near, far, rtt/2)
+	go func() {
+		if l.hasForwarder {
+			time.Sleep(l.rtt)
+		}
+		l.copy(far, near)
+	}()
+	go l.copy(near, far)
 	s.startConn(server)
 	return client
 }
 
-func copyWithDelay(to, from net.Conn, delay time.Duration) {
+func (l line) copy(to, from net.Conn) {
 	type segment struct {
 		data []byte
 		due  time.Time
@@ -39,27 +62,38 @@ func copyWithDelay(to, from net.Conn, delay time.Duration) {
 		if err != nil {
 			return
 		}
-		inFlight <- segment{data[:n], time.Now().Add(delay)}
+		if l.bytesPerSecond > 0 {
+			time.Sleep(time.Duration(n) * time.Second / time.Duration(l.bytesPerSecond))
+		}
+		inFlight <- segment{data[:n], time.Now().Add(l.rtt / 2)}
 	}
 }
 
-// startAgentInMemory starts a node for each key space, and an agent whose round trips to the nodes take rtt. It is for
-// tests in virtual time.
-func startAgentInMemory(t *testing.T, rtt time.Duration, spaces ...*memory) *Server {
+func (l line) dial(ctx context.Context, s *Server) (net.Conn, error) {
+	if l.isCut != nil && l.isCut.Load() {
+		return nil, syscall.ECONNREFUSED
+	}
+	if l.hasForwarder {
+		return l.connect(s), nil
+	}
+	select {
+	case <-time.After(l.rtt):
+		return l.connect(s), nil
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
+}
+
+// startAgentInMemory starts a node for each key space, and an agent that reaches them over a line. It is for tests in
+// virtual time.
+func startAgentInMemory(t *testing.T, l line, spaces ...*memory) *Server {
 	t.Cleanup(func() { time.Sleep(time.Minute) }) // for the bytes in flight
 	var nodes []Remote
 	for _, m := range spaces {
 		node := New(Config{Backend: m, Password: "pw", Applied: func() uint64 { return 1 }})
 		t.Cleanup(node.Close)
 		m.nodes = append(m.nodes, node)
-		dial := func(ctx context.Context, _ string) (net.Conn, error) {
-			select {
-			case <-time.After(rtt):
-				return dialWithDelay(node, rtt), nil
-			case <-ctx.Done():
-				return nil, ctx.Err()
-			}
-		}
+		dial := func(ctx context.Context, _ string) (net.Conn, error) { return l.dial(ctx, node) }
 		nodes = append(nodes, Remote{Password: "pw", Dial: dial})
 	}
 	agent := NewAgent(nodes, slog.New(slog.DiscardHandler))
@@ -69,12 +103,23 @@ func startAgentInMemory(t *testing.T, rtt time.Duration, spaces ...*memory) *Ser
 	return s
 }
 
+// connectInMemory returns a client of a server, for tests in virtual time.
+func connectInMemory(t *testing.T, s *Server) *testClient {
+	c := newPeer(t, line{}.connect(s))
+	_ = c.SetDeadline(time.Now().Add(time.Hour))
+	return c
+}
+
 func TestAgentOnASlowLine(t *testing.T) {
-	for _, rtt := range []time.Duration{1400 * time.Millisecond, 3 * time.Second} {
-		t.Run(rtt.String(), func(t *testing.T) {
+	for name, l := range map[string]line{
+		"1.4s":      {rtt: 1400 * time.Millisecond},
+		"3s":        {rtt: 3 * time.Second},
+		"forwarder": {rtt: 3 * time.Second, hasForwarder: true},
+	} {
+		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				agent := startAgentInMemory(t, rtt, newMemory())
-				connect := func() *testClient { return newPeer(t, dialWithDelay(agent, 0)) }
+				agent := startAgentInMemory(t, l, newMemory())
+				connect := func() *testClient { return connectInMemory(t, agent) }
 				connect().talk("INCR n => :1")
 				connect().talk("GET n => 1")
 				subscriber := connect()
@@ -89,12 +134,101 @@ func TestAgentOnASlowLine(t *testing.T) {
 	}
 }
 
+// The value needs 13 seconds in each direction.
+func TestAgentOnANarrowLine(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := connectInMemory(t, startAgentInMemory(t, line{bytesPerSecond: 16_000}, newMemory()))
+		value := strings.Repeat("v", 200_000)
+		c.talk("SET k " + value + " => +OK")
+		c.talk("GET k => " + value)
+	})
+}
+
+// A write that arrived after its error could undo a logout that the user has made meanwhile, at another web server.
+func TestAgentSendsNoWriteAfterItsError(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m, isCut := newMemory(), new(atomic.Bool)
+		agent := startAgentInMemory(t, line{rtt: time.Second, isCut: isCut}, m)
+		c := connectInMemory(t, agent)
+		c.talk("SET first 1 => +OK")
+		isCut.Store(true)
+		m.nodes[0].CloseClients()
+		time.Sleep(5 * time.Second)
+		time.AfterFunc(defaultPatience-time.Second, func() { isCut.Store(false) }) // the login ends after the error
+		c.talk("SET k v => -" + string(errNoMajority))
+		time.Sleep(time.Minute)
+		connectInMemory(t, agent).talk("GET k => nil")
+	})
+}
+
+func TestAbortedConnectionDeliversNoMore(t *testing.T) {
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	rig.Must(t, err)
+	defer l.Close()
+	client, err := net.Dial("tcp", l.Addr().String())
+	rig.Must(t, err)
+	server, err := l.Accept()
+	rig.Must(t, err)
+	defer server.Close()
+	rig.Must(t, client.SetWriteDeadline(time.Now().Add(100*time.Millisecond)))
+	written, _ := client.Write(make([]byte, 32<<20)) // it fills the buffers at both ends
+	(&link{Conn: client}).abort()
+	if read, err := io.Copy(io.Discard, server); err == nil {
+		t.Errorf("%d of %d bytes have arrived, and then an ordinary end", read, written)
+	}
+}
+
+func TestDrainingAgentAnswersWaitingCommands(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := newMemory()
+		agent := startAgentInMemory(t, line{}, m)
+		c := connectInMemory(t, agent)
+		m.hold(true)
+		time.AfterFunc(15*time.Second, func() { m.hold(false) })
+		c.send("GET k")
+		synctest.Wait()
+		began := time.Now()
+		agent.Drain(nil)
+		agent.Close()
+		if got, waited := c.read(), time.Since(began); got != "nil" || waited > 15*time.Second+drainTimeout {
+			t.Errorf("after %v the client has got %s", waited, got)
+		}
+	})
+}
+
+// The login at a node that is paused has a long timeout after an outage. Meanwhile another node restarts.
+func TestAgentFindsARestartedNodeBesideAMuteOne(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		node, isDown := New(Config{Backend: newMemory()}), new(atomic.Bool)
+		defer node.Close()
+		isDown.Store(true)
+		time.AfterFunc(40*time.Second, func() { isDown.Store(false) })
+		restarting := Remote{Dial: func(ctx context.Context, _ string) (net.Conn, error) { return line{isCut: isDown}.dial(ctx, node) }}
+		agent := NewAgent([]Remote{muteNode, restarting}, slog.New(slog.DiscardHandler))
+		defer agent.Close()
+		began, answered := time.Now(), make(chan error)
+		agent.Query(
+			&wire.KeyQuery{Ops: []*wire.KeyOp{{Kind: opGet, Key: []byte("k")}}},
+			func(_ *wire.KeyAnswer, err error) { answered <- err },
+		)
+		if err, waited := <-answered, time.Since(began); err != nil || waited > 40*time.Second+responseTimeout {
+			t.Errorf("after %v: %v", waited, err)
+		}
+	})
+}
+
+// muteNode accepts connections and says nothing, like a node whose process is stopped.
+var muteNode = Remote{Dial: func(context.Context, string) (net.Conn, error) {
+	c, _ := net.Pipe()
+	return c, nil
+}}
+
 // An outage of all nodes raises the agent's timeouts. Afterwards, it must leave a silent node as soon as before.
 func TestAgentTimeoutFallsAfterAnOutage(t *testing.T) {
 	for silent := range 2 {
 		synctest.Test(t, func(t *testing.T) {
 			spaces := []*memory{newMemory(), newMemory()}
-			c := newPeer(t, dialWithDelay(startAgentInMemory(t, time.Millisecond, spaces...), 0))
+			c := connectInMemory(t, startAgentInMemory(t, line{rtt: time.Millisecond}, spaces...))
 			readOnEachLane := func() (longest time.Duration) {
 				for range lanes {
 					began := time.Now()

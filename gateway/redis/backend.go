@@ -68,7 +68,7 @@ const (
 	// holds too many of this writer's answers. Retries end after noSpaceTime, when clients have given
 	// up.
 	noSpacePause = 10 * time.Millisecond
-	noSpaceTime  = 70 * time.Second
+	noSpaceTime  = defaultPatience
 )
 
 func (n *sequencer) sendWithRetries(w *wire.KeyWrite, since time.Time, done func(*wire.KeyAnswer, error)) {

@@ -2,6 +2,7 @@ package redis
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -24,7 +25,8 @@ type Remote struct {
 	Dial func(ctx context.Context, addr string) (net.Conn, error)
 }
 
-// dialTime bounds each round trip of connecting and authenticating.
+// dialTime bounds the handshake of TCP, and by default each round trip of a login. After a longer silence, TCP repeats
+// its first packet only rarely, so a new dial finds a repaired line sooner.
 const dialTime = 5 * time.Second
 
 // reply is a parsed server reply. An array has items, a null has no content, and other kinds have
@@ -44,8 +46,10 @@ func (r *reply) err() error {
 	return nil
 }
 
-// CheckLogin returns an error if a node refuses the login and no node accepts it. Unreachable
-// nodes are not an error, because they may start later.
+// ErrUnreachable is wrapped by the error of CheckLogin if no node has responded.
+var ErrUnreachable = errors.New("no node responds")
+
+// CheckLogin returns nil if a node accepts the login. Otherwise it returns a node's refusal, or else ErrUnreachable.
 func CheckLogin(ctx context.Context, nodes []Remote) error {
 	results := make(chan error, len(nodes))
 	for _, n := range nodes {
@@ -57,17 +61,18 @@ func CheckLogin(ctx context.Context, nodes []Remote) error {
 			results <- err
 		}()
 	}
-	var refused error
+	var refused, unreachable error
 	for range nodes {
-		err := <-results
-		if err == nil {
+		switch err := <-results; {
+		case err == nil:
 			return nil
-		}
-		if why := refusal(""); errors.As(err, &why) {
+		case errors.As(err, new(refusal)):
 			refused = err
+		default:
+			unreachable = fmt.Errorf("%w: %w", ErrUnreachable, err)
 		}
 	}
-	return refused
+	return cmp.Or(refused, unreachable)
 }
 
 // link is a connection to a server.
@@ -79,11 +84,24 @@ type link struct {
 	rtt time.Duration
 }
 
+// abort closes the connection, and discards the bytes that have not reached the server. After an ordinary close, the
+// kernel would still deliver them when a broken line returns, even minutes later.
+func (l *link) abort() {
+	c := l.Conn
+	if secure, ok := c.(*tls.Conn); ok {
+		c = secure.NetConn()
+	}
+	if tcp, ok := c.(*net.TCPConn); ok {
+		_ = tcp.SetLinger(0)
+	}
+	_ = c.Close()
+}
+
 func (m Remote) dial(ctx context.Context) (*link, error) { return m.dialWithin(ctx, dialTime) }
 
 // dialWithin connects and logs in. That takes up to five round trips, and the timeout applies to each.
 func (m Remote) dialWithin(ctx context.Context, timeout time.Duration) (*link, error) {
-	connecting, cancel := context.WithTimeout(ctx, timeout)
+	connecting, cancel := context.WithTimeout(ctx, min(timeout, dialTime))
 	defer cancel()
 	if m.Dial == nil {
 		m.Dial = func(ctx context.Context, addr string) (net.Conn, error) {

@@ -9,7 +9,7 @@ import (
 )
 
 // redis-py checks that a connection is open before each command, and does not repeat a command that fails. A close at an
-// idle moment may fall between the check and the command, and Django then logs its user out. So a draining agent sends
+// idle moment may fall between the check and the command, and the user's page then fails. So a draining agent sends
 // the end of such a connection in one packet with a reply, and the next check finds it.
 
 // tcpCork is Linux's TCP_CORK, which holds back a partial packet until the option is cleared or the socket is closed.

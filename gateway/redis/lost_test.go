@@ -159,10 +159,13 @@ func TestCheck(t *testing.T) {
 	if !errors.As(err, &why) || !strings.HasSuffix(err.Error(), "NOAUTH Authentication required. (set its password in PASSWORD)") {
 		t.Errorf("without a password: %v", err)
 	}
-	for _, nodes := range [][]Remote{{{Addr: closed}, {Addr: open}}, {{Addr: closed, Password: "pw"}}, {{Addr: "127.0.0.1:1"}}} {
+	for _, nodes := range [][]Remote{{{Addr: closed}, {Addr: open}}, {{Addr: closed, Password: "pw"}}} {
 		if err := CheckLogin(t.Context(), nodes); err != nil {
 			t.Errorf("%v: %v", nodes, err)
 		}
+	}
+	if err := CheckLogin(t.Context(), []Remote{{Addr: "127.0.0.1:1"}}); !errors.Is(err, ErrUnreachable) {
+		t.Errorf("without a node: %v", err)
 	}
 }
 
@@ -172,12 +175,8 @@ func TestAgentPassesAMuteNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		node := New(Config{Backend: newMemory()})
 		defer node.Close()
-		mute := Remote{Dial: func(context.Context, string) (net.Conn, error) {
-			c, _ := net.Pipe()
-			return c, nil
-		}}
-		working := Remote{Dial: func(context.Context, string) (net.Conn, error) { return dialWithDelay(node, 0), nil }}
-		l := &lane{a: &Agent{ctx: t.Context(), nodes: []Remote{mute, {}, working}}}
+		working := Remote{Dial: func(context.Context, string) (net.Conn, error) { return line{}.connect(node), nil }}
+		l := &lane{a: &Agent{ctx: t.Context(), nodes: []Remote{muteNode, {}, working}}}
 		began := time.Now()
 		c, err := l.connectToAnyNode()
 		if waited := time.Since(began); err != nil || l.at != 2 || waited >= responseTimeout {

@@ -316,6 +316,6 @@ func (a *Agent) sendCommand(node Remote, args [][]byte) (reply, error) {
 	}
 	defer l.Close()
 	defer context.AfterFunc(a.ctx, func() { _ = l.Close() })()
-	_ = l.SetDeadline(time.Now().Add(responseTimeoutMax)) // the node waits for all other nodes
+	_ = l.SetDeadline(time.Now().Add(slowResponse)) // the node waits for all other nodes
 	return l.roundTrip(args...)
 }

@@ -19,6 +19,8 @@ import (
 	"github.com/baton-cluster/baton/rpcnet/connlimit"
 )
 
+const defaultPatience = time.Minute
+
 // Config of a Server. Backend is required.
 type Config struct {
 	Backend Backend
@@ -38,8 +40,8 @@ type Config struct {
 	// Budget, if set, counts each connection as unauthenticated until it has logged in.
 	Budget *connlimit.Budget
 	// Patience is how long a command waits for the cluster before its client gets an error; default
-	// one minute. An error makes Django log its user out, so the default is long enough for web
-	// servers and proxies to abandon the request first.
+	// one minute. Some session stores take an error for a logout, so the default is long enough for
+	// most web servers and proxies to abandon the request first.
 	Patience time.Duration
 	// Contended reports whether anyone but the user with this prefix writes to the cluster. If so,
 	// that user is limited to a share of the node's time. If nil, no user is limited.
@@ -111,7 +113,7 @@ func New(cfg Config) *Server {
 		cfg.HeldBytesMax = 256 << 20
 	}
 	if cfg.Patience == 0 {
-		cfg.Patience = time.Minute
+		cfg.Patience = defaultPatience
 	}
 	if cfg.Now == nil {
 		cfg.Now = time.Now
@@ -273,7 +275,8 @@ func (s *Server) RedirectClients(to string, window time.Duration, stop <-chan st
 }
 
 // Drain stops accepting clients, and closes each connection when it is idle. It
-// returns early when stop is closed.
+// returns early when stop is closed. A node waits for at most drainTimeout. An agent also
+// waits for the commands that the cluster has yet to answer, because its clients do not retry them.
 func (s *Server) Drain(stop <-chan struct{}) {
 	s.stopAccepting()
 	end := time.Now().Add(drainTimeout)
@@ -281,7 +284,11 @@ func (s *Server) Drain(stop <-chan struct{}) {
 	for _, c := range s.listConns() {
 		_ = c.SetReadDeadline(time.Now().Add(quietTime)) // wake the connection, which may already be blocked in Read
 	}
-	s.repeatFor(drainTimeout, stop, func() bool { return s.ClientCount() > 0 })
+	limit := drainTimeout
+	if s.agent != nil {
+		limit += s.cfg.Patience
+	}
+	s.repeatFor(limit, stop, func() bool { return s.ClientCount() > 0 })
 }
 
 // CloseClients closes the connections that are open now.
