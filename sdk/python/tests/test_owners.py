@@ -1,12 +1,14 @@
 """A back end's choice of nodes, and its pause in an overload. The blocking and the asyncio client share that logic."""
 
 import threading
+from itertools import islice
 
 import httpx
 import pytest
 
 from baton._access import TokenAccess
 from baton._cluster import Cluster
+from baton._pushes import PushReader
 
 ALL = ["a:1", "b:1", "c:1"]
 
@@ -132,3 +134,22 @@ def test_real_nodes_relay_no_call_once_the_owners_are_known(cluster, connect, se
     relayed.clear()
     assert [session.call("add", 1) for session in sessions] == [12] * 3
     assert relayed == [False] * 3
+
+
+@pytest.mark.parametrize("path", ["keys", "calls/add", "pushes"])
+def test_line_on_which_a_connection_takes_longer_than_the_first_attempt(path):
+    cluster = Cluster("http://a,http://b", TokenAccess("token"), 15, 2)
+
+    def attempts():
+        if path == "pushes":
+            reader = PushReader(cluster, "/v1/sessions/s", after=None)
+            while True:
+                yield reader.begin_connection()
+                reader.end_connection(httpx.ConnectTimeout("slow"))
+        operation = cluster.send("POST", f"/v1/sessions/s/{path}", {}, b"", None)
+        yield next(operation).request
+        while True:
+            yield operation.send(httpx.ConnectTimeout("slow")).request
+
+    first, second = (request.extensions["timeout"]["connect"] for request in islice(attempts(), 2))
+    assert first == 2 and second >= 4

@@ -118,6 +118,21 @@ test('requests and event streams over HTTP renew their token too', async t => {
   await pushes.return()
 })
 
+test('a stream of pushes over HTTP opens on a slow line', async t => {
+  t.mock.method(globalThis, 'fetch', async (_, { signal }) => {
+    await new Promise((resolve, reject) => {
+      setTimeout(resolve, 6000)
+      signal.addEventListener('abort', () => reject(signal.reason))
+    })
+    return new Response('id: 1-2a-7\ndata: {"value":7}\n\n', { headers: { 'content-type': 'text/event-stream' } })
+  })
+  const pushes = logIn(() => 'token').pushes()
+  const first = pushes.next()
+  ;(await accept(ATTACH)).end(bye('connection_full'))
+  assert.equal((await settled(first)).value.value, 7)
+  await pushes.return()
+})
+
 test('a page asks for one token, and a later use asks again', async () => {
   let asked = 0
   const session = logIn(() => `token ${++asked}`),

@@ -87,9 +87,9 @@ class Cluster:
         return self.retry_delay(failures)
 
     def build_request(
-        self, method: str, url: str, headers: dict[str, str], body: bytes, timeout: float
+        self, method: str, url: str, headers: dict[str, str], body: bytes, timeout: float, connect_timeout: float
     ) -> httpx.Request:
-        timeouts = httpx.Timeout(timeout, connect=min(timeout, self.attempt_timeout))
+        timeouts = httpx.Timeout(timeout, connect=min(timeout, connect_timeout))
         return httpx.Request(method, url, headers=headers, content=body, extensions={"timeout": timeouts.as_dict()})
 
     def send(
@@ -109,7 +109,7 @@ class Cluster:
             # The node's deadline is a little earlier, so that its reason, such as no_app, arrives in time.
             node_limit_ms = max(int(1000 * (limit - min(limit / 10, 0.25))), 1)
             request = self.build_request(
-                method, node + path, {**headers, "Baton-Timeout-Ms": str(node_limit_ms)}, body, limit
+                method, node + path, {**headers, "Baton-Timeout-Ms": str(node_limit_ms)}, body, limit, attempt_timeout
             )
             nodes[request] = node
 
@@ -133,8 +133,8 @@ class Cluster:
 
             if error.code != "overloaded":
                 self._owners.forget(node)
-            if error.code == "deadline_exceeded":
-                attempt_timeout *= 4  # the handler may merely be slow
+            if error.code == "deadline_exceeded" or isinstance(outcome, httpx.ConnectTimeout):
+                attempt_timeout *= 4  # the handler or the line may merely be slow
             if not reported.status or (error.status and error.code != "deadline_exceeded"):
                 reported = error  # a node's reason is more useful than a later timeout or network error
             failures += 1

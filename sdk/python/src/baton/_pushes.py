@@ -67,8 +67,9 @@ class PushReader:
         """Discards the incomplete event of the previous connection, and returns the request that resumes."""
         self._node, self._partial_line, self._fields = self._cluster.node, b"", {}
         headers = self._headers if self._after is None else {**self._headers, "Last-Event-ID": str(self._after)}
+        connect_timeout = self._cluster.attempt_timeout * (1 + self._failures)  # the line may merely be slow
         self._request = self._cluster.build_request(
-            "GET", f"{self._node}{self._path}/pushes", headers, b"", _SILENCE_TIMEOUT
+            "GET", f"{self._node}{self._path}/pushes", headers, b"", _SILENCE_TIMEOUT, connect_timeout
         )
         return self._request
 

@@ -90,7 +90,9 @@ export class HTTPTransport {
     for (let failures = 0; !signal?.aborted; failures++) {
       const node = this.node
       try {
-        for await (const event of readPushes(node + path, await owner.headers(), position, signal, owner.started)) {
+        const openTimeoutMs = streamOpenTimeoutMs * Math.min(1 + failures, 3) // the line may merely be slow
+        const headers = await owner.headers()
+        for await (const event of readPushes(node + path, headers, position, openTimeoutMs, signal, owner.started)) {
           failures = 0
           this.#hasReachedNode = true
           if (signal?.aborted) return
@@ -258,6 +260,7 @@ async function* readPushes(
   sessionURL: string,
   headers: Headers,
   position: { after: string | 0 | undefined },
+  openTimeoutMs: number,
   signal: AbortSignal | undefined,
   started: StreamOwner['started'],
 ): AsyncGenerator<PushEvent, void> {
@@ -272,7 +275,7 @@ async function* readPushes(
   try {
     const query = position.after === undefined ? '' : `?after=${encodeURIComponent(position.after)}`
     const response = await within(
-      streamOpenTimeoutMs,
+      openTimeoutMs,
       fetch(`${sessionURL}/pushes${query}`, { headers, signal: stream.signal, cache: 'no-store', redirect: 'manual' }),
     )
     if (!response.ok) throw await within(streamOpenTimeoutMs, readError(response))
