@@ -15,6 +15,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"syscall"
 	"testing"
 	"time"
@@ -239,6 +240,16 @@ func TestSlowRequestOfExpressUndoesNoLogout(t *testing.T) {
 	ada.get("/", "nobody 0")
 }
 
+func TestLateWriteOfDjangoUndoesNoLogout(t *testing.T) {
+	need(t, apps["Django"].check)
+	addr := startSite(t, "Django", startCluster(t).nodes[0].redis, 3600)
+	ada := logIn(t, addr)
+	resp, err := ada.Get("http://" + addr + "/late-write")
+	rig.Must(t, err)
+	rig.Must(t, resp.Body.Close())
+	ada.get("/", "nobody 0")
+}
+
 // Users read and write while nodes die. The agent beside the application hides that.
 func TestMiddleware(t *testing.T) {
 	c := startCluster(t)
@@ -270,6 +281,44 @@ func TestMiddleware(t *testing.T) {
 		}
 	}
 	t.Logf("%d users wrote %d times each", len(users), count)
+}
+
+// Each user loads a page during an outage that outlasts the wait of the agent. That page may fail, but must not end her login.
+func TestOutageLogsNobodyOut(t *testing.T) {
+	c := startCluster(t)
+	agent := c.agent()
+	users := map[string]*user{}
+	for name, app := range apps {
+		t.Run(name, func(part *testing.T) {
+			need(part, app.check)
+			users[name] = logIn(t, startSite(t, name, agent, 3600))
+		})
+	}
+	for _, n := range c.nodes {
+		n.Process.Kill()
+	}
+	var pages sync.WaitGroup
+	for name, u := range users {
+		pages.Go(func() {
+			browser := http.Client{Jar: u.Jar, Timeout: 70 * time.Second} // some libraries retry after the agent's error
+			resp, err := browser.Get("http://" + u.site + "/")
+			if err != nil {
+				return
+			}
+			defer resp.Body.Close()
+			if body, _ := io.ReadAll(resp.Body); resp.StatusCode == http.StatusOK && strings.Contains(string(body), "nobody") {
+				t.Errorf("%s takes its user for a guest", name)
+			}
+		})
+	}
+	pages.Wait()
+	c.run()
+	for name, u := range users {
+		t.Run(name+" afterwards", func(t *testing.T) {
+			u.T = t
+			u.get("/", "ada 0")
+		})
+	}
 }
 
 // startSite starts an app, and returns its address.

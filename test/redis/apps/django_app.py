@@ -1,10 +1,11 @@
 """Django with sessions in its cache. See app in middleware_test.go."""
 
 import sys
+import types
 import django
 from django.conf import settings
 
-port, ttl, setup = sys.argv[1:]
+port, ttl, setup, engine = sys.argv[1:]
 guide = {}
 exec(setup, {}, guide)
 settings.configure(
@@ -19,7 +20,10 @@ settings.configure(
     LOGGING_CONFIG=None,
 )
 django.setup()
+sys.modules["mysite.sessions"] = types.ModuleType("mysite.sessions")
+exec(engine, vars(sys.modules["mysite.sessions"]))
 
+from django.core.cache import caches
 from django.http import HttpResponse, HttpResponseRedirect
 from django.urls import path
 
@@ -40,11 +44,25 @@ def logout(r):
     return HttpResponseRedirect("/")
 
 
+def late_write(r):
+    """A logout at another server overtakes this request's write."""
+    cache = caches["sessions"]
+
+    def set_after_logout(key, *args, **options):
+        del cache.set
+        cache.delete(key)
+        return cache.set(key, *args, **options)
+
+    cache.set = set_after_logout
+    return write(r)
+
+
 urlpatterns = [
     path("", lambda r: HttpResponse("%s %d" % (r.session.get("user", "nobody"), r.session.get("n", 0)))),
     path("login", login),
     path("write", write),
     path("logout", logout),
+    path("late-write", late_write),
 ]
 
 from wsgiref.simple_server import make_server
