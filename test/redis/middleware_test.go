@@ -8,6 +8,7 @@ import (
 	"net"
 	"net/http"
 	"net/http/cookiejar"
+	"net/url"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -247,6 +248,16 @@ func TestLateWriteOfDjangoUndoesNoLogout(t *testing.T) {
 	resp, err := ada.Get("http://" + addr + "/late-write")
 	rig.Must(t, err)
 	rig.Must(t, resp.Body.Close())
+	ada.get("/", "nobody 0")
+}
+
+func TestUnreadableSessionOfDjangoLocksNobodyOut(t *testing.T) {
+	need(t, apps["Django"].check)
+	addr := startSite(t, "Django", startCluster(t).nodes[0].redis, 3600)
+	ada := logIn(t, addr)
+	ada.get("/spoil", "nobody 0")
+	ada.get("/login", "ada 0")
+	ada.Jar.SetCookies(&url.URL{Scheme: "http", Host: addr}, []*http.Cookie{{Name: "sessionid", Value: strings.Repeat("a", 1500)}})
 	ada.get("/", "nobody 0")
 }
 

@@ -6,7 +6,7 @@ import django
 from django.conf import settings
 
 port, ttl, setup, engine = sys.argv[1:]
-guide = {}
+guide = {"CACHES": {"default": {"BACKEND": "django.core.cache.backends.locmem.LocMemCache", "KEY_PREFIX": "shop"}}}
 exec(setup, {}, guide)
 settings.configure(
     SECRET_KEY="s",
@@ -26,6 +26,7 @@ exec(engine, vars(sys.modules["mysite.sessions"]))
 from django.core.cache import caches
 from django.http import HttpResponse, HttpResponseRedirect
 from django.urls import path
+from django_redis import get_redis_connection
 
 
 def login(r):
@@ -57,12 +58,22 @@ def late_write(r):
     return write(r)
 
 
+def spoil(r):
+    """Stores a session that cannot be decoded, as after a deploy that has renamed a class."""
+    key = caches["sessions"].make_key(r.session.cache_key)
+    get_redis_connection("sessions").set(key, b"cgone\nCart\n.")
+    r.session = type(r.session)()  # so that this request stores nothing over it
+    r.COOKIES.clear()
+    return HttpResponseRedirect("/")
+
+
 urlpatterns = [
     path("", lambda r: HttpResponse("%s %d" % (r.session.get("user", "nobody"), r.session.get("n", 0)))),
     path("login", login),
     path("write", write),
     path("logout", logout),
     path("late-write", late_write),
+    path("spoil", spoil),
 ]
 
 from wsgiref.simple_server import make_server
