@@ -46,8 +46,8 @@ const (
 	// slowResponse is the longest wait that counts as normal. A response that was slower does not raise the next timeout
 	// further, and a call that waits longer causes a warning.
 	slowResponse = 8 * time.Second
-	// callTimeout bounds a request's wait over all nodes. Its client has had an error by then, so the request is not
-	// sent again: a write could undo what the application has written since.
+	// callTimeout bounds a request's wait over all nodes. Its client has had an error by then. The bound
+	// keeps abandoned requests from piling up while no node responds.
 	callTimeout = defaultPatience
 	// attemptTimeoutMax bounds the timeouts of a login and of a response, which double with each attempt that times out.
 	// The earlier attempts take as long again, so a longer attempt would end after callTimeout. With a lower bound, all
@@ -158,7 +158,6 @@ func (l *lane) keepConnected() {
 			}
 			continue
 		}
-		l.expireCalls(callTimeout)
 		if l.isIdle() {
 			timeout = responseTimeout
 		}

@@ -144,20 +144,44 @@ func TestAgentOnANarrowLine(t *testing.T) {
 	})
 }
 
-// A write that arrived after its error could undo a logout that the user has made meanwhile, at another web server.
-func TestAgentSendsNoWriteAfterItsError(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		m, isCut := newMemory(), new(atomic.Bool)
-		agent := startAgentInMemory(t, line{rtt: time.Second, isCut: isCut}, m)
-		c := connectInMemory(t, agent)
-		c.talk("SET first 1 => +OK")
-		isCut.Store(true)
-		m.nodes[0].CloseClients()
-		time.Sleep(5 * time.Second)
-		time.AfterFunc(defaultPatience-time.Second, func() { isCut.Store(false) }) // the login ends after the error
-		c.talk("SET k v => -" + string(errNoMajority))
-		time.Sleep(time.Minute)
-		connectInMemory(t, agent).talk("GET k => nil")
+// forEachGateway runs a test in virtual time with the server of a node, and with that of an agent.
+func forEachGateway(t *testing.T, test func(*testing.T, *memory, *Server)) {
+	for _, name := range []string{"node", "agent"} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				m := newMemory()
+				s := startAgentInMemory(t, line{}, m)
+				if name == "node" {
+					s = New(Config{Backend: m})
+					t.Cleanup(s.Close)
+				}
+				test(t, m, s)
+			})
+		})
+	}
+}
+
+// A write that ran long after its error would undo what the user has changed meanwhile, through another web server.
+func TestWriteDoesNotRunAfterItsError(t *testing.T) {
+	forEachGateway(t, func(t *testing.T, m *memory, s *Server) {
+		c := connectInMemory(t, s)
+		c.talk("SET cart first => +OK")
+		m.hold(true)
+		c.talk("SET cart late => -" + string(errNoMajority))
+		m.pass(uint64(defaultPatience.Microseconds()))
+		m.hold(false)
+		synctest.Wait()
+		connectInMemory(t, s).talk("GET cart => first")
+	})
+}
+
+func TestWriteRunsOnceAfterAJumpOfLogTime(t *testing.T) {
+	forEachGateway(t, func(t *testing.T, m *memory, s *Server) {
+		c := connectInMemory(t, s)
+		c.talk("INCR n => :1")
+		m.pass(uint64(time.Hour.Microseconds()))
+		c.talk("INCR n => :2")
+		c.talk("GET n => 2")
 	})
 }
 

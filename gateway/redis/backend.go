@@ -25,7 +25,8 @@ type Backend interface {
 	Write(w *wire.KeyWrite, done func(*wire.KeyAnswer, error))
 }
 
-// sequencer assigns a writer id and a sequence number to each write.
+// sequencer assigns a writer id, a sequence number and a deadline to each write. Without the deadline, a copy that has
+// waited in a paused node could undo what the application has written after the write had failed.
 type sequencer struct {
 	backend Backend
 
@@ -37,10 +38,14 @@ type sequencer struct {
 	// waiting holds the writes that wait for the writer's registration. It is nil unless a
 	// registration is in progress.
 	waiting []func(error)
+	// timeUS is the log time in the latest answer, which arrived at timeAt.
+	timeUS uint64
+	timeAt time.Time
 }
 
-// numberAndSend gives a write the writer id and the next sequence number, and sends it.
-func (n *sequencer) numberAndSend(w *wire.KeyWrite, done func(*wire.KeyAnswer, error)) {
+// numberAndSend gives a write the writer id and the next sequence number, and sends it. The write does not enter the log
+// after deadline, as long as log time keeps pace with this machine's clock.
+func (n *sequencer) numberAndSend(w *wire.KeyWrite, deadline time.Time, done func(*wire.KeyAnswer, error)) {
 	n.mu.Lock()
 	if n.id == 0 {
 		first := n.waiting == nil
@@ -49,7 +54,7 @@ func (n *sequencer) numberAndSend(w *wire.KeyWrite, done func(*wire.KeyAnswer, e
 				done(nil, err)
 				return
 			}
-			n.numberAndSend(w, done)
+			n.numberAndSend(w, deadline, done)
 		})
 		n.mu.Unlock()
 		if first {
@@ -58,33 +63,54 @@ func (n *sequencer) numberAndSend(w *wire.KeyWrite, done func(*wire.KeyAnswer, e
 		return
 	}
 	w.Writer, w.Seq, w.Ack = n.id, n.next, n.ack
+	w.DeadlineUs = n.toLogTime(deadline)
 	n.next++
 	n.mu.Unlock()
-	n.sendWithRetries(w, time.Now(), done)
+	n.sendWithRetries(w, deadline, done)
 }
 
-const (
-	// noSpacePause is the delay before a write is retried after TOO_MANY, which means that the cluster
-	// holds too many of this writer's answers. Retries end after noSpaceTime, when clients have given
-	// up.
-	noSpacePause = 10 * time.Millisecond
-	noSpaceTime  = defaultPatience
-)
+// toLogTime converts a deadline to log time. The result is a little early, because the latest answer has travelled. n.mu
+// is held.
+func (n *sequencer) toLogTime(deadline time.Time) uint64 {
+	if n.timeUS == 0 { // nodes of release 0.5 report no time
+		return 0
+	}
+	return n.timeUS + uint64(max(deadline.Sub(n.timeAt).Microseconds(), 0))
+}
 
-func (n *sequencer) sendWithRetries(w *wire.KeyWrite, since time.Time, done func(*wire.KeyAnswer, error)) {
+// noteTime takes the log time from an answer, which may be nil.
+func (n *sequencer) noteTime(a *wire.KeyAnswer) {
+	if a.GetTimeUs() == 0 {
+		return
+	}
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.timeUS, n.timeAt = a.GetTimeUs(), time.Now()
+}
+
+// retryPause is the delay before a write that has had no effect is sent again.
+const retryPause = 10 * time.Millisecond
+
+// sendWithRetries sends w again until the deadline, in two cases. After TOO_MANY, the cluster holds too many of this
+// writer's answers. A write that is late before its deadline has met a jump of log time.
+func (n *sequencer) sendWithRetries(w *wire.KeyWrite, deadline time.Time, done func(*wire.KeyAnswer, error)) {
 	n.backend.Write(w, func(a *wire.KeyAnswer, err error) {
+		n.noteTime(a)
 		code := wire.CodeOf(err)
-		if code == wire.Code_TOO_MANY && time.Since(since) < noSpaceTime {
-			time.AfterFunc(noSpacePause, func() { n.sendWithRetries(n.withCurrentAck(w), since, done) })
+		if (code == wire.Code_TOO_MANY || a.GetLate()) && time.Now().Before(deadline) {
+			time.AfterFunc(retryPause, func() { n.sendWithRetries(n.copyForRetry(w, deadline), deadline, done) })
 			return
 		}
 		n.recordAnswered(w.GetWriter(), w.GetSeq(), code)
+		if a.GetLate() {
+			a, err = nil, errLate
+		}
 		done(a, err)
 	})
 }
 
-// withCurrentAck returns a copy of w for a retry, with the writer's current ack.
-func (n *sequencer) withCurrentAck(w *wire.KeyWrite) *wire.KeyWrite {
+// copyForRetry returns a copy of w with the writer's current ack, and with the deadline in current log time.
+func (n *sequencer) copyForRetry(w *wire.KeyWrite, deadline time.Time) *wire.KeyWrite {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	ack := w.GetAck()
@@ -92,13 +118,14 @@ func (n *sequencer) withCurrentAck(w *wire.KeyWrite) *wire.KeyWrite {
 		ack = n.ack
 	}
 	return &wire.KeyWrite{
-		Writer:  w.GetWriter(),
-		Seq:     w.GetSeq(),
-		Ack:     ack,
-		Ops:     w.GetOps(),
-		Again:   true,
-		User:    w.GetUser(),
-		WorkMax: w.GetWorkMax(),
+		Writer:     w.GetWriter(),
+		Seq:        w.GetSeq(),
+		Ack:        ack,
+		Ops:        w.GetOps(),
+		Again:      true,
+		User:       w.GetUser(),
+		WorkMax:    w.GetWorkMax(),
+		DeadlineUs: n.toLogTime(deadline),
 	}
 }
 
@@ -107,7 +134,8 @@ func (n *sequencer) registerWriter() {
 	var b [8]byte
 	_, _ = rand.Read(b[:]) // rand.Read never fails
 	id := binary.BigEndian.Uint64(b[:]) | 1
-	n.backend.Write(&wire.KeyWrite{Writer: id}, func(_ *wire.KeyAnswer, err error) {
+	n.backend.Write(&wire.KeyWrite{Writer: id}, func(a *wire.KeyAnswer, err error) {
+		n.noteTime(a)
 		n.mu.Lock()
 		if err == nil {
 			n.id, n.next, n.ack, n.beyond = id, 1, 1, map[uint64]bool{}

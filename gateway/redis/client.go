@@ -53,13 +53,7 @@ var ErrUnreachable = errors.New("no node responds")
 func CheckLogin(ctx context.Context, nodes []Remote) error {
 	results := make(chan error, len(nodes))
 	for _, n := range nodes {
-		go func() {
-			l, err := n.dial(ctx)
-			if err == nil {
-				_ = l.Close()
-			}
-			results <- err
-		}()
+		go func() { results <- n.checkIsNode(ctx) }()
 	}
 	var refused, unreachable error
 	for range nodes {
@@ -75,6 +69,21 @@ func CheckLogin(ctx context.Context, nodes []Remote) error {
 	return cmp.Or(refused, unreachable)
 }
 
+// checkIsNode logs in, and sends a command that a node answers even without a majority. A Redis and an agent refuse it.
+func (m Remote) checkIsNode(ctx context.Context) error {
+	l, err := m.dial(ctx)
+	if err != nil {
+		return err
+	}
+	defer l.Close()
+	_ = l.SetDeadline(time.Now().Add(dialTime))
+	r, err := l.roundTrip([]byte("BATON.FOLLOW"), []byte("0"))
+	if err != nil || r.kind != '-' || string(r.text) == errMissed {
+		return err
+	}
+	return fmt.Errorf("%s is not the Redis port of a node: %w", m.Addr, r.err())
+}
+
 // link is a connection to a server.
 type link struct {
 	net.Conn
@@ -85,7 +94,7 @@ type link struct {
 }
 
 // abort closes the connection, and discards the bytes that have not reached the server. After an ordinary close, the
-// kernel would still deliver them when a broken line returns, even minutes later.
+// kernel would still send them, and on a narrow line the next connection would have to wait for that.
 func (l *link) abort() {
 	c := l.Conn
 	if secure, ok := c.(*tls.Conn); ok {

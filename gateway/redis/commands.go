@@ -23,7 +23,7 @@ var (
 	errNoAuth     = refusal("NOAUTH Authentication required.")
 	errWrongPass  = refusal("WRONGPASS invalid username-password pair or user is disabled.")
 
-	errNoMajority = refusal("CLUSTERDOWN no majority of the nodes has answered in time; a write may still take effect")
+	errNoMajority = refusal("CLUSTERDOWN no majority of the nodes has answered in time; a write may or may not have taken effect")
 
 	errClients     = refusal("ERR max number of clients reached")
 	errNoPerm      = refusal("NOPERM No permissions to access a key")

@@ -18,8 +18,10 @@ import (
 type forwarded struct {
 	write     *wire.KeyWrite // nil for a query
 	allowance uint64
-	work      uint64 // the work that the answer reports
 	paced     bool
+	// These are the fields of the answer beside its replies.
+	work, timeUS uint64
+	late         bool
 }
 
 // agentError is the prefix of error replies for agents. The code's label follows it.
@@ -86,9 +88,8 @@ func agentTask(ops []*wire.KeyOp, workMax uint64, w *wire.KeyWrite) (*task, erro
 	}
 	f := &forwarded{write: w, allowance: min(cmp.Or(workMax, keyspace.WorkMax), keyspace.WorkMax)}
 	return &task{ops: ops, forward: f, alone: len(ops) == 1 && ops[0].GetKind() == opScan, reply: func(w *writer, r []*wire.KeyReply) {
-		b, _ := proto.Marshal(
-			&wire.AgentAnswer{Answer: &wire.KeyAnswer{Replies: r, Work: f.work}, Paced: f.paced},
-		) // cannot fail: the message holds only numbers and bytes
+		answer := &wire.KeyAnswer{Replies: r, Work: f.work, TimeUs: f.timeUS, Late: f.late}
+		b, _ := proto.Marshal(&wire.AgentAnswer{Answer: answer, Paced: f.paced}) // cannot fail: the message holds only numbers and bytes
 		w.writeBulk(b)
 	}}, nil
 }
@@ -130,7 +131,9 @@ func (c *conn) runAgentTasks(tasks []*task) {
 		c.s.startAgentTask(t, func(a *wire.KeyAnswer, err error) {
 			defer pending.Done()
 			finish(a)
-			if t.replies, f.work, t.err = a.GetReplies(), a.GetWork(), err; !c.chargeTaskMemory(t, repliesBytes(t.replies)) {
+			f.work, f.timeUS, f.late = a.GetWork(), a.GetTimeUs(), a.GetLate()
+			t.replies, t.err = a.GetReplies(), err
+			if !c.chargeTaskMemory(t, repliesBytes(t.replies)) {
 				t.replies, t.err = nil, errEvicted
 			}
 		})

@@ -67,7 +67,12 @@ func TestScriptsDoNotPileUp(t *testing.T) {
 		running = lane.running
 		lane.mu.Unlock()
 	}
-	dial(t, later).talk("GET n => 1")
+	dial(t, later).talk("GET n => nil")
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.writes != 2 {
+		t.Errorf("%d writes, want a registration, and the late write of the first script", m.writes)
+	}
 }
 
 // An agent that reaches no node drops what its clients no longer wait for.
@@ -163,6 +168,12 @@ func TestCheck(t *testing.T) {
 		if err := CheckLogin(t.Context(), nodes); err != nil {
 			t.Errorf("%v: %v", nodes, err)
 		}
+	}
+	agent := NewAgent([]Remote{{Addr: open}}, slog.New(slog.DiscardHandler))
+	defer agent.Close()
+	_, ofAgent := start(t, Config{Backend: agent})
+	if err := CheckLogin(t.Context(), []Remote{{Addr: ofAgent}}); !errors.As(err, &why) {
+		t.Errorf("with an agent in place of a node: %v", err)
 	}
 	if err := CheckLogin(t.Context(), []Remote{{Addr: "127.0.0.1:1"}}); !errors.Is(err, ErrUnreachable) {
 		t.Errorf("without a node: %v", err)

@@ -96,7 +96,7 @@ func (u *user) sendRequestOnce(r request, allowance uint64) (*wire.KeyAnswer, er
 		result <- outcome{a, err}
 	}
 	if write {
-		u.s.writer.numberAndSend(&wire.KeyWrite{Ops: ops, WorkMax: allowance, User: []byte(u.prefix)}, done)
+		u.s.writer.numberAndSend(&wire.KeyWrite{Ops: ops, WorkMax: allowance, User: []byte(u.prefix)}, r.deadline, done)
 	} else {
 		backend.Query(query, done)
 	}

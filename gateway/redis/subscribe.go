@@ -151,6 +151,9 @@ func (w *writer) confirmSubscription(kind string, name []byte, count int) {
 // handleBatonFollow handles BATON.FOLLOW, which an agent sends before it subscribes for a client. The
 // argument is the log position of the client's last message, or 0.
 func handleBatonFollow(c *conn, a [][]byte) (*task, error) {
+	if c.s.agent != nil {
+		return nil, refusal("ERR this is an agent")
+	}
 	at, err := strconv.ParseUint(string(a[1]), 10, 64)
 	if err != nil || c.sub != nil {
 		return nil, errSyntax

@@ -58,6 +58,9 @@ var fieldLevels = map[protoreflect.FullName]uint32{
 	"baton.wire.v1.TimerState.has_fed_stream": 5,
 	"baton.wire.v1.NodeOrigin.upkeep":         5,
 	"baton.wire.v1.Delivery.stays":            5,
+	"baton.wire.v1.KeyWrite.deadline_us":      5,
+	"baton.wire.v1.KeyAnswer.time_us":         5,
+	"baton.wire.v1.KeyAnswer.late":            5,
 }
 
 // CheckLevel returns UPGRADE_NOT_FINAL if a command has a field that a cluster of the given level must

@@ -9552,9 +9552,11 @@ type KeyWrite struct {
 	Ops    []*KeyOp               `protobuf:"bytes,4,rep,name=ops,proto3" json:"ops,omitempty"`
 	Again  bool                   `protobuf:"varint,5,opt,name=again,proto3" json:"again,omitempty"` // this may be a retry, so only the log can give its result
 	// The key prefix of the writing user. With seq 0 it binds the writer to that user.
-	User          []byte `protobuf:"bytes,6,opt,name=user,proto3" json:"user,omitempty"`
-	WorkMax       uint64 `protobuf:"varint,7,opt,name=work_max,json=workMax,proto3" json:"work_max,omitempty"` // how much work the operations may take; 0: keyspace.WorkMax
-	NoRoom        bool   `protobuf:"varint,8,opt,name=no_room,json=noRoom,proto3" json:"no_room,omitempty"`    // as in Write; the operations are empty
+	User    []byte `protobuf:"bytes,6,opt,name=user,proto3" json:"user,omitempty"`
+	WorkMax uint64 `protobuf:"varint,7,opt,name=work_max,json=workMax,proto3" json:"work_max,omitempty"` // how much work the operations may take; 0: keyspace.WorkMax
+	NoRoom  bool   `protobuf:"varint,8,opt,name=no_room,json=noRoom,proto3" json:"no_room,omitempty"`    // as in Write; the operations are empty
+	// The log time at which the write's client gets a timeout, or 0 for none. A copy that enters the log later does not run.
+	DeadlineUs    uint64 `protobuf:"varint,9,opt,name=deadline_us,json=deadlineUs,proto3" json:"deadline_us,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -9638,6 +9640,13 @@ func (x *KeyWrite) GetNoRoom() bool {
 		return x.NoRoom
 	}
 	return false
+}
+
+func (x *KeyWrite) GetDeadlineUs() uint64 {
+	if x != nil {
+		return x.DeadlineUs
+	}
+	return 0
 }
 
 // KeyOp is one operation on the key space. ttl_us is in log time, 0: none. flags
@@ -9826,9 +9835,12 @@ func (x *KeyReply) GetItems() []*KeyReply {
 }
 
 type KeyAnswer struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Replies       []*KeyReply            `protobuf:"bytes,1,rep,name=replies,proto3" json:"replies,omitempty"`
-	Work          uint64                 `protobuf:"varint,2,opt,name=work,proto3" json:"work,omitempty"` // work done; if the operations were refused, the minimum that they need
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Replies []*KeyReply            `protobuf:"bytes,1,rep,name=replies,proto3" json:"replies,omitempty"`
+	Work    uint64                 `protobuf:"varint,2,opt,name=work,proto3" json:"work,omitempty"` // work done; if the operations were refused, the minimum that they need
+	// The log time at which a write got this answer. The writer derives its deadlines from it. It is not stored.
+	TimeUs        uint64 `protobuf:"varint,3,opt,name=time_us,json=timeUs,proto3" json:"time_us,omitempty"`
+	Late          bool   `protobuf:"varint,4,opt,name=late,proto3" json:"late,omitempty"` // the write's deadline has passed, and no copy of it has run; there are no replies
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -9870,6 +9882,20 @@ func (x *KeyAnswer) GetWork() uint64 {
 		return x.Work
 	}
 	return 0
+}
+
+func (x *KeyAnswer) GetTimeUs() uint64 {
+	if x != nil {
+		return x.TimeUs
+	}
+	return 0
+}
+
+func (x *KeyAnswer) GetLate() bool {
+	if x != nil {
+		return x.Late
+	}
+	return false
 }
 
 // KeyRow is a key of the key space. hash: the value is fields and values. set and list: the
@@ -19370,7 +19396,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x04name\x18\x03 \x01(\tR\x04name\x12\x19\n" +
 	"\bkey_hash\x18\x04 \x01(\fR\akeyHash\"!\n" +
 	"\x0fRevokeJoinToken\x12\x0e\n" +
-	"\x02id\x18\x01 \x01(\fR\x02id\"\xcc\x01\n" +
+	"\x02id\x18\x01 \x01(\fR\x02id\"\xed\x01\n" +
 	"\bKeyWrite\x12\x16\n" +
 	"\x06writer\x18\x01 \x01(\x04R\x06writer\x12\x10\n" +
 	"\x03seq\x18\x02 \x01(\x04R\x03seq\x12\x10\n" +
@@ -19379,7 +19405,9 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x05again\x18\x05 \x01(\bR\x05again\x12\x12\n" +
 	"\x04user\x18\x06 \x01(\fR\x04user\x12\x19\n" +
 	"\bwork_max\x18\a \x01(\x04R\aworkMax\x12\x17\n" +
-	"\ano_room\x18\b \x01(\bR\x06noRoom\"\xf1\x01\n" +
+	"\ano_room\x18\b \x01(\bR\x06noRoom\x12\x1f\n" +
+	"\vdeadline_us\x18\t \x01(\x04R\n" +
+	"deadlineUs\"\xf1\x01\n" +
 	"\x05KeyOp\x12,\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x18.baton.wire.v1.KeyOpKindR\x04kind\x12\x10\n" +
 	"\x03key\x18\x02 \x01(\fR\x03key\x12\x12\n" +
@@ -19396,10 +19424,12 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x04none\x18\x02 \x01(\bR\x04none\x12\x16\n" +
 	"\x06number\x18\x03 \x01(\x03R\x06number\x12\x14\n" +
 	"\x05value\x18\x04 \x01(\fR\x05value\x12-\n" +
-	"\x05items\x18\x05 \x03(\v2\x17.baton.wire.v1.KeyReplyR\x05items\"R\n" +
+	"\x05items\x18\x05 \x03(\v2\x17.baton.wire.v1.KeyReplyR\x05items\"\x7f\n" +
 	"\tKeyAnswer\x121\n" +
 	"\areplies\x18\x01 \x03(\v2\x17.baton.wire.v1.KeyReplyR\areplies\x12\x12\n" +
-	"\x04work\x18\x02 \x01(\x04R\x04work\"\x91\x02\n" +
+	"\x04work\x18\x02 \x01(\x04R\x04work\x12\x17\n" +
+	"\atime_us\x18\x03 \x01(\x04R\x06timeUs\x12\x12\n" +
+	"\x04late\x18\x04 \x01(\bR\x04late\"\x91\x02\n" +
 	"\x06KeyRow\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\fR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\fR\x05value\x12\x12\n" +

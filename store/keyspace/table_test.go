@@ -127,6 +127,24 @@ func TestARepeatedWriteTakesEffectOnce(t *testing.T) {
 	}
 }
 
+// After its deadline, a write only gets the answer of an earlier copy.
+func TestALateWriteChangesNothing(t *testing.T) {
+	w := newWorld(t)
+	first := &wire.KeyWrite{Writer: 1, Seq: 1, DeadlineUs: w.now, Ops: []*wire.KeyOp{op(set, "k", "first")}}
+	second := &wire.KeyWrite{Writer: 1, Seq: 2, DeadlineUs: w.now, Ops: []*wire.KeyOp{op(set, "k", "second")}}
+	for i, step := range []struct {
+		write *wire.KeyWrite
+		now   uint64
+		late  bool
+	}{{first, w.now, false}, {first, w.now + 1, false}, {second, w.now + 1, true}} {
+		a, code := w.t.Apply(step.write, uint64(2+i), step.now, spare)
+		if code != wire.Code_OK || a.GetLate() != step.late || a.GetTimeUs() != step.now {
+			t.Errorf("step %d: %v, %v", i, a, code)
+		}
+	}
+	w.want(op(get, "k"), value("first"))
+}
+
 // While one write of a gateway waits for its answer, the answers to many others are kept.
 // When the gateway has acknowledged them, it goes on.
 func TestAWriterWithManyAnswersGoesOn(t *testing.T) {

@@ -145,9 +145,18 @@ func appendReplies(b []byte, list []*wire.KeyReply) []byte {
 }
 
 // Apply runs a write from the log, at the given log position and log time, and returns its answer. A retry gets the
-// first answer without running again. A write with sequence number 0 only registers its writer, and has no answer. The
-// last parameter is the number of bytes by which the keys may grow within the Redis budget.
+// first answer without running again. A write with sequence number 0 only registers its writer. A write whose deadline
+// has passed changes nothing, and its answer says so. The last parameter is the number of bytes by which the keys may
+// grow within the Redis budget.
 func (t *Table) Apply(c *wire.KeyWrite, position, now uint64, spare int64) (*wire.KeyAnswer, wire.Code) {
+	a, code := t.applyOnce(c, position, now, spare)
+	if code == wire.Code_OK {
+		a.TimeUs = now
+	}
+	return a, code
+}
+
+func (t *Table) applyOnce(c *wire.KeyWrite, position, now uint64, spare int64) (*wire.KeyAnswer, wire.Code) {
 	if c.GetWriter() == 0 || len(c.GetOps()) > wire.EntryCommandsMax {
 		return nil, wire.Code_BAD_REQUEST
 	}
@@ -159,7 +168,7 @@ func (t *Table) Apply(c *wire.KeyWrite, position, now uint64, spare int64) (*wir
 		if w == nil {
 			t.registerWriter(&writer{id: c.GetWriter(), user: string(c.GetUser()), used: position, answers: map[uint64]answered{}})
 		}
-		return nil, wire.Code_OK
+		return &wire.KeyAnswer{}, wire.Code_OK
 	}
 	switch {
 	case w == nil:
@@ -172,6 +181,9 @@ func (t *Table) Apply(c *wire.KeyWrite, position, now uint64, spare int64) (*wir
 	}
 	if a, ok := w.answers[c.GetSeq()]; ok {
 		return a.unmarshalAnswer(), wire.Code_OK
+	}
+	if c.GetDeadlineUs() != 0 && now > c.GetDeadlineUs() {
+		return &wire.KeyAnswer{Late: true}, wire.Code_OK
 	}
 	t.changed.noteWriter(w)
 	t.sum ^= w.hash()
