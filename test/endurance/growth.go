@@ -74,6 +74,15 @@ func (c *cluster) measureNode(i int, s *sample) error {
 	return errors.Join(append(errs, err)...)
 }
 
+// saveHeap keeps a profile of n1's heap, which shows what has grown if the run fails: go tool pprof -base EARLY LATE.
+func (c *cluster) saveHeap(round int) error {
+	profile, err := get("http://" + c.monitor[0] + "/debug/pprof/heap")
+	if err != nil {
+		return err
+	}
+	return os.WriteFile(filepath.Join(c.Dir, fmt.Sprintf("heap-%02d.pprof", round)), profile, 0o600)
+}
+
 func get(url string) ([]byte, error) {
 	resp, err := httpClient.Get(url)
 	if err != nil {

@@ -91,6 +91,9 @@ func runRounds(ctx context.Context, c *cluster, rounds int, round time.Duration)
 		if err != nil {
 			return nil, err
 		}
+		if err := c.saveHeap(i + 1); err != nil {
+			return nil, err
+		}
 		logf("%-18s %v", f.name, s)
 		samples = append(samples, s)
 	}
