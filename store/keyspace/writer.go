@@ -312,6 +312,9 @@ func (t *Table) LoadWriter(p *wire.KeyWriter) bool {
 		if answer == nil {
 			answer = &wire.KeyAnswer{}
 		}
+		if answer.GetTimeUs() != 0 || answer.GetLate() { // Apply stores neither
+			return false
+		}
 		w.keepAnswer(a.GetSeq(), answer)
 	}
 	t.registerWriter(w)
