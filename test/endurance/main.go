@@ -71,31 +71,36 @@ func run(ctx context.Context, rounds int, round time.Duration) (err error) {
 		return err
 	}
 	logf("%d operations were acknowledged, and none is lost or doubled", l.operations.Load())
-	return errors.Join(c.verify(ctx), checkGrowth(samples[rounds/3:]))
+	return errors.Join(c.verify(ctx), checkGrowth(samples[len(samples)/3:]))
 }
 
-// runRounds injects a fault at the start of each round, and measures the nodes at its end.
+// samplesPerRound makes the means precise. A node's live heap swings by a third between two write-backs of its database,
+// so with one sample in a round, the mean of 24 rounds is uncertain by almost half of the growth that is allowed.
+const samplesPerRound = 4
+
+// runRounds injects a fault at the start of each round, and measures the nodes during the rest of it.
 func runRounds(ctx context.Context, c *cluster, rounds int, round time.Duration) (samples []sample, err error) {
-	ticks := time.Tick(round)
 	for i := range rounds {
-		f := faults[i%len(faults)]
+		end, f := time.Now().Add(round), faults[i%len(faults)]
 		if err := errors.Join(f.inject(ctx, c, i/len(faults)), c.repair(ctx)); err != nil {
 			return nil, fmt.Errorf("%s: %w", f.name, err)
 		}
-		select {
-		case <-ticks:
-		case <-ctx.Done():
-			return nil, ctx.Err()
-		}
-		s, err := c.measure(ctx)
-		if err != nil {
-			return nil, err
+		for left := samplesPerRound; left > 0; left-- {
+			select {
+			case <-time.After(time.Until(end) / time.Duration(left)):
+			case <-ctx.Done():
+				return nil, ctx.Err()
+			}
+			s, err := c.measure(ctx)
+			if err != nil {
+				return nil, err
+			}
+			samples = append(samples, s)
 		}
 		if err := c.saveHeap(i + 1); err != nil {
 			return nil, err
 		}
-		logf("%-18s %v", f.name, s)
-		samples = append(samples, s)
+		logf("%-18s %v", f.name, samples[len(samples)-1])
 	}
 	return samples, nil
 }
