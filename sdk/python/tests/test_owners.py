@@ -1,11 +1,13 @@
 """A back end's choice of nodes, and its pause in an overload. The blocking and the asyncio client share that logic."""
 
 import threading
+import time
 from itertools import islice
 
 import httpx
 import pytest
 
+from baton import RetryableError
 from baton._access import TokenAccess
 from baton._cluster import Cluster
 from baton._pushes import PushReader
@@ -153,3 +155,60 @@ def test_line_on_which_a_connection_takes_longer_than_the_first_attempt(path):
 
     first, second = (request.extensions["timeout"]["connect"] for request in islice(attempts(), 2))
     assert first == 2 and second >= 4
+
+
+class SlowLine:
+    """Plays nodes in virtual time. A new connection takes one round trip, and a timeout closes all connections."""
+
+    def __init__(self, monkeypatch, round_trip, silent):
+        self.cluster = Cluster("http://a,http://b,http://c", TokenAccess("token"), 15, 2)
+        self.cluster.node = "http://a"
+        self.round_trip, self.silent, self.connected, self.now = round_trip, silent, set(), 0.0
+        monkeypatch.setattr(time, "monotonic", lambda: self.now)
+
+    def call(self, path="keys"):
+        """Returns the seconds that a request has taken."""
+        began, outcome = self.now, None
+        operation = self.cluster.send("GET", f"/v1/sessions/s/{path}", {}, b"", None)
+        try:
+            while True:
+                delay, request, _ = operation.send(outcome)
+                self.now += delay
+                outcome = self._exchange(request)
+        except StopIteration:
+            return self.now - began
+
+    def _exchange(self, request):
+        host, timeouts = request.url.host, request.extensions["timeout"]
+        needed = self.round_trip * (1 if host in self.connected else 2)
+        if host == self.silent or self.round_trip > timeouts["connect"] or needed > timeouts["read"]:
+            self.now += timeouts["connect"]
+            self.connected.clear()
+            return httpx.ConnectTimeout("silent")
+        self.now += needed
+        self.connected.add(host)
+        return httpx.Response(200, request=request)
+
+
+@pytest.mark.parametrize("path", ["keys", "calls/add"])
+def test_slow_line_with_a_silent_node(monkeypatch, path):
+    line = SlowLine(monkeypatch, round_trip=3, silent="b")
+    with pytest.raises(RetryableError):  # two timeouts leave too little for the third node
+        line.call(path)
+    assert [line.call(path) for _ in range(3)] == [6, 3, 3]
+
+
+def test_timeout_follows_the_line(monkeypatch):
+    line = SlowLine(monkeypatch, round_trip=3, silent=None)
+    assert [line.call() for _ in range(3)] == [8, 3, 3]
+    line.round_trip = 0
+    line.call()
+    line.silent = "b"
+    assert line.call() == 2
+
+
+def test_slow_handler_does_not_delay_the_next_failover(monkeypatch):
+    line = SlowLine(monkeypatch, round_trip=1.5, silent=None)
+    line.call("calls/add")
+    line.round_trip, line.silent = 0, "a"
+    assert line.call("calls/add") == 2

@@ -25,6 +25,8 @@ log = logging.getLogger("baton")
 _TIMEOUT_MAX = 300.0
 # The longest deadline that a node accepts, in seconds.
 _ATTEMPT_TIMEOUT_MAX = 60.0
+# After a timeout, the next attempt gets so many times as long.
+_TIMEOUT_GROWTH = 4
 _HANDLER_PATH = re.compile(r"/v1/sessions/[^/]+/(calls|queries)/")
 
 
@@ -44,7 +46,7 @@ Operation = Generator[Attempt, Outcome, T]
 
 
 class Cluster:
-    """Holds a client's settings and its current node. Threads may share it: a race only changes the choice of node."""
+    """Holds a client's settings and its current node. Threads may share it: a race only changes a node or a timeout."""
 
     def __init__(
         self,
@@ -59,6 +61,9 @@ class Cluster:
         self.access = access
         self._timeout = _check_timeout("timeout", timeout)
         self.attempt_timeout = _check_timeout("attempt_timeout", attempt_timeout)
+        #: The timeout of a request's first attempt. On a slow line, each request would otherwise begin by closing a
+        #: connection that works, and could spend the rest of its time at a silent node.
+        self._first_timeout = self.attempt_timeout
         self.starts = Starts()
         #: The URL of the node that gets the next request, unless the owner of its session is known.
         self.node = random.choice(self._nodes)
@@ -97,7 +102,7 @@ class Cluster:
     ) -> Operation[tuple[str, httpx.Response]]:
         """Repeats a request until it succeeds, fails permanently or times out. Returns the node and its response."""
         deadline = time.monotonic() + self.time_limit(timeout)
-        attempt_timeout, delay, failures = self.attempt_timeout, 0.0, 0
+        attempt_timeout, delay, failures = self._first_timeout, 0.0, 0
         was_renewed = False
         runs_handler = _HANDLER_PATH.match(path)  # to close such a request would cancel a handler that is merely slow
         nodes: dict[httpx.Request, str] = {}
@@ -112,6 +117,7 @@ class Cluster:
                 method, node + path, {**headers, "Baton-Timeout-Ms": str(node_limit_ms)}, body, limit, attempt_timeout
             )
             nodes[request] = node
+            sent_at = time.monotonic() + delay
 
             try:
                 outcome = yield Attempt(delay, request, min(attempt_timeout, limit) if runs_handler else None)
@@ -124,6 +130,8 @@ class Cluster:
             if isinstance(outcome, httpx.Response) and outcome.is_success:
                 self.access.note_admission(outcome)
                 self._owners.learn(path, node, outcome)
+                enough = 2 * (time.monotonic() - sent_at)
+                self._set_first_timeout(min(enough, self._first_timeout) if runs_handler else enough)
                 return node, outcome
             error = _error_of(outcome, node)
             if self.access.note_refusal(request, error, was_renewed):
@@ -134,12 +142,16 @@ class Cluster:
             if error.code != "overloaded":
                 self._owners.forget(node)
             if error.code == "deadline_exceeded" or isinstance(outcome, httpx.ConnectTimeout):
-                attempt_timeout *= 4  # the handler or the line may merely be slow
+                attempt_timeout *= _TIMEOUT_GROWTH  # the handler or the line may merely be slow
             if not reported.status or (error.status and error.code != "deadline_exceeded"):
                 reported = error  # a node's reason is more useful than a later timeout or network error
             failures += 1
             delay = max(self.plan_retry(node, error, failures), _overload_delay(outcome, error))
+        self._set_first_timeout(attempt_timeout)
         raise reported
+
+    def _set_first_timeout(self, seconds: float) -> None:
+        self._first_timeout = min(max(seconds, self.attempt_timeout), _TIMEOUT_GROWTH * self.attempt_timeout)
 
 
 def _overload_delay(outcome: Outcome, error: BatonError) -> float:
