@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/baton-cluster/baton/cluster/lease"
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
@@ -44,7 +45,7 @@ type sequencer struct {
 }
 
 // numberAndSend gives a write the writer id and the next sequence number, and sends it. The write does not enter the log
-// after deadline, as long as log time keeps pace with this machine's clock.
+// after deadline, provided that the clocks drift no more than package lease allows.
 func (n *sequencer) numberAndSend(w *wire.KeyWrite, deadline time.Time, done func(*wire.KeyAnswer, error)) {
 	n.mu.Lock()
 	if n.id == 0 {
@@ -69,13 +70,13 @@ func (n *sequencer) numberAndSend(w *wire.KeyWrite, deadline time.Time, done fun
 	n.sendWithRetries(w, deadline, done)
 }
 
-// toLogTime converts a deadline to log time. The result is a little early, because the latest answer has travelled. n.mu
-// is held.
+// toLogTime returns a log time that is certain to have passed at the deadline. n.mu is held.
 func (n *sequencer) toLogTime(deadline time.Time) uint64 {
 	if n.timeUS == 0 { // nodes of release 0.5 report no time
 		return 0
 	}
-	return n.timeUS + uint64(max(deadline.Sub(n.timeAt).Microseconds(), 0))
+	left := lease.ShrinkForDrift(max(deadline.Sub(n.timeAt), 0))
+	return n.timeUS + uint64(left.Microseconds())
 }
 
 // noteTime takes the log time from an answer, which may be nil.
@@ -92,7 +93,8 @@ func (n *sequencer) noteTime(a *wire.KeyAnswer) {
 const retryPause = 10 * time.Millisecond
 
 // sendWithRetries sends w again until the deadline, in two cases. After TOO_MANY, the cluster holds too many of this
-// writer's answers. A write that is late before its deadline has met a jump of log time.
+// writer's answers. A write is late too soon if log time has jumped, or if the allowance for drift since the latest
+// answer has used up its time.
 func (n *sequencer) sendWithRetries(w *wire.KeyWrite, deadline time.Time, done func(*wire.KeyAnswer, error)) {
 	n.backend.Write(w, func(a *wire.KeyAnswer, err error) {
 		n.noteTime(a)

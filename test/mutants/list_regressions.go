@@ -28,6 +28,17 @@ var regressions = []Mutant{
 		},
 	},
 	{
+		Name:      "late-key-write-runs",
+		Invariant: "R6",
+		Fault:     "a Redis write runs after its client has had an error",
+		Package:   "test/sim",
+		Test:      "TestFailedKeyWriteUndoesNothing",
+		Complaint: `a failed write has undone a later one`,
+		Edits: []Edit{
+			{"store/keyspace/writer.go", "if c.GetDeadlineUs() != 0 && now > c.GetDeadlineUs() {", "if false {"},
+		},
+	},
+	{
 		Name:      "released-call-runs-again",
 		Invariant: "P3",
 		Fault:     "a late copy of a call whose reply was released runs again",

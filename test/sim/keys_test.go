@@ -9,6 +9,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"testing"
 	"time"
 
 	"github.com/baton-cluster/baton/gateway/redis"
@@ -167,4 +168,49 @@ func (k *counterKeys) settle() {
 	if err != nil {
 		k.w.violation("the final read of the keys failed: %v", err)
 	}
+}
+
+// TestFailedKeyWriteUndoesNothing: a Redis write waits in a node that is cut off, until its client gets an error. Another
+// client then writes the same key, and only afterwards does the node return.
+func TestFailedKeyWriteUndoesNothing(t *testing.T) {
+	for name, isOutage := range map[string]bool{"log time goes on": false, "log time stands still": true} {
+		t.Run(name, func(t *testing.T) {
+			scene(t, func(s *stage) {
+				s.setClocksRight()
+				away, other := s.followers()[0], s.followers()[1]
+				stale, fresh := s.dialRedis(away), s.dialRedis(other)
+				s.mustDo(stale, "SET", "cart", "first")
+				s.isolate(away)
+				if isOutage {
+					s.isolate(other)
+				}
+				if _, err := stale.Do("SET", "cart", "late"); !strings.Contains(fmt.Sprint(err), "CLUSTERDOWN") {
+					s.t.Fatalf("the write at a node that is cut off: %v", err)
+				}
+				s.net.heal()
+				s.isolate(away)
+				s.mustDo(fresh, "SET", "cart", "newer")
+				s.net.heal()
+				s.healthy()
+				time.Sleep(time.Minute)
+				if got := s.mustDo(fresh, "GET", "cart"); got != "newer" {
+					s.t.Errorf("a failed write has undone a later one: the key has %q", got)
+				}
+			})
+		})
+	}
+}
+
+// dialRedis connects the first client's host to a machine's Redis port.
+func (s *stage) dialRedis(m *machine) *resp.Conn {
+	conn, err := s.net.host(s.c.ip(0)).Dial(s.c.within(patience), m.redis())
+	rig.Must(s.t, err)
+	s.t.Cleanup(func() { _ = conn.Close() })
+	return resp.NewConn(conn)
+}
+
+func (s *stage) mustDo(conn *resp.Conn, command ...string) string {
+	reply, err := conn.Do(command...)
+	rig.Must(s.t, err)
+	return reply
 }
