@@ -132,10 +132,13 @@ func (c *cluster) startApps(ctx context.Context, t *testing.T) {
 	rig.Must(t, c.awaitApps(ctx))
 }
 
+// awaitApps waits until the apps are connected to each node, and the log has recorded that. The record comes a moment
+// after the connection, and until then the leader refuses to move an app's session to that node.
 func (c *cluster) awaitApps(ctx context.Context) error {
+	lacksApp := func(n admin.NodeStatus) bool { return n.Apps < len(apps) || len(n.AppPrefixes) < len(apps) }
 	return until(ctx, "each node has the apps", func() bool {
 		st, err := c.Status(ctx)
-		return err == nil && st.Healthy && !slices.ContainsFunc(st.Nodes, func(n admin.NodeStatus) bool { return n.Apps < len(apps) })
+		return err == nil && st.Healthy && !slices.ContainsFunc(st.Nodes, lacksApp)
 	})
 }
 
