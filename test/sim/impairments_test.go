@@ -119,6 +119,11 @@ func (s *stage) checkImpairment(row impairmentRow) {
 	for _, wit := range j.witnesses {
 		rig.Must(s.t, relayed.write(s.c.within(patience), wit))
 	}
+	if row.fault.syncs > 0 {
+		// A slow disk is named when its replica stays behind. The paths below write in one burst each second, and
+		// between two bursts the replica can catch up.
+		defer s.keepWriting(s.openAt("steady", via, time.Hour), 100*time.Millisecond, s.serviceTime())()
+	}
 	before := s.statusAt(observer)
 
 	s.impair(victim, row.fault, row.dir)
