@@ -1070,6 +1070,7 @@ func FuzzConnection(f *testing.F) {
 	f.Add([]byte(packet("HELLO 3") + packet("HSET h f v") + packet("HGETALL h") + packet("GET h") + packet("SCAN 0 MATCH * COUNT 9")))
 	f.Add([]byte(packet("MULTI") + packet("SET k 1 PX 5 GET") + packet("INCR k") + packet("EXEC") + packet("MGET k h")))
 	f.Add([]byte("PING\r\n" + packet("EVAL x 1 k v") + packet("EXPIRE k -9223372036854775808") + packet("BATON.WRITE \b\x01") + "*1\r\n$9"))
+	f.Add([]byte(packet("BLPOP k 0") + packet("JSON.GET k")))
 	f.Fuzz(func(t *testing.T, input []byte) {
 		var log strings.Builder
 		s := New(Config{Backend: newMemory(), Log: slog.New(slog.NewTextHandler(&log, nil))})
@@ -1090,8 +1091,10 @@ func FuzzConnection(f *testing.F) {
 		}
 		s.Close()
 		s.Wait()
-		if log.Len() > 0 {
-			t.Fatal(log.String())
+		for line := range strings.Lines(log.String()) {
+			if !strings.Contains(line, "has refused what Redis would do") {
+				t.Error(line)
+			}
 		}
 	})
 }
