@@ -191,8 +191,9 @@ type Tracker struct {
 	compared    bool // the result of comparesLinks at the last ping
 	paddedRound int  // the round of the last padded ping
 
-	heardRound int  // the last round before which a leader was heard
-	hasPinged  bool // the last ping had recipients
+	heardRound   int  // the last round before which a leader was heard
+	unheardRound int  // the last round in which this follower knew a leader, and did not hear it
+	hasPinged    bool // the last ping had recipients
 	// lostRounds counts the consecutive rounds in which a direction was silent, and starvedRounds those in which
 	// committed entries were missing and none arrived.
 	lostRounds, starvedRounds int
@@ -347,6 +348,9 @@ func (t *Tracker) judgeFollower(hasStored bool) Status {
 	case t.facts.DiskBusy || fromLeader.message.DiskWait > t.roundTime:
 	case responds || t.starvedRounds > 0 && t.reportedQuorumTerm() != 0: // what stops entries may stop padded responses too
 		t.starvedRounds++
+	}
+	if t.facts.Leader != "" && !t.hearsLeader() {
+		t.unheardRound = t.round
 	}
 	if t.hearsLeader() && responds {
 		t.lostRounds = 0

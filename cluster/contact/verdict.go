@@ -70,7 +70,17 @@ func (t *Tracker) padIfDue(ping *Ping) {
 
 // distrustsLeader reports whether the leader has been late, while this server forms a majority with prompter voters.
 func (t *Tracker) distrustsLeader() bool {
-	return t.leaderLink().lateIn(historyRounds/2) >= distrustFrom && t.formsMajority(t.isPrompterThanLeader)
+	wasLate := t.leaderLink().lateIn(historyRounds/2) >= distrustFrom
+	return (wasLate || t.confirmsDistrust()) && t.formsMajority(t.isPrompterThanLeader)
+}
+
+// confirmsDistrust reports whether another voter distrusts the leader, and this server has had a late ping or missed
+// heartbeats. Each connection of a lossy leader stalls by itself. If this server waited for more evidence, the leader
+// could keep its quorum until the servers with less luck are cut off.
+func (t *Tracker) confirmsDistrust() bool {
+	missedHeartbeats := t.unheardRound > max(t.electedRound, t.round-historyRounds/2)
+	distrusts := func(id string) bool { return t.pings[id].message.Distrusts }
+	return (missedHeartbeats || t.leaderLink().lateIn(historyRounds/2) > 0) && slices.ContainsFunc(t.facts.Voters, distrusts)
 }
 
 func (t *Tracker) isPrompterThanLeader(id string) bool {

@@ -108,6 +108,19 @@ func TestLossyLeaderIsAccused(t *testing.T) {
 	}
 }
 
+// Each connection of a lossy leader stalls by itself: that of b for long, and one of c briefly.
+func TestLuckyVoterDoesNotShieldLossyLeader(t *testing.T) {
+	for stalled, rounds := range map[string]int{"c>a": 1, "a>c": recentRounds + 1} {
+		t.Run(stalled, func(t *testing.T) {
+			c := newCell("abc")
+			c.blocked = []string{"b>a", stalled}
+			c.play(rounds)
+			c.blocked = []string{"b>a"}
+			c.awaitAccusation(t, historyRounds)
+		})
+	}
+}
+
 // The renewals of a lossy node trickle in. Unless the voters deny them, its fence follows the election by seconds.
 func TestReplacedLeaderStaysLate(t *testing.T) {
 	for name, isLink := range map[string]bool{"link": true, "disk": false} {
