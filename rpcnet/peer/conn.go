@@ -170,7 +170,20 @@ func (c *clientConn) retireIfUnresponsive() {
 		c.peers.dropSlot(c.slot)
 		c.peers.mu.Unlock()
 		c.retire()
+		c.peers.jobs.Go(func() { c.failIfOvertaken(before) })
 	})
+}
+
+// failIfOvertaken fails the pending calls of a retired connection, so that they can be retried, if the peer completes a
+// new connection while activityCount stays at before. Then only this connection stalls, as in TCP's backoff after lost
+// packets. A peer that was paused responds on both, and its calls go on.
+func (c *clientConn) failIfOvertaken(before uint64) {
+	if c.ctx.Err() != nil {
+		return
+	}
+	if _, err := c.peers.getConn(c.ctx, c.slot.route, ""); err == nil && c.activityCount() == before {
+		c.fail(wire.Errorf(wire.Code_UNAVAILABLE, "the connection to %s has stalled, and was replaced", c.addr))
+	}
 }
 
 func (c *clientConn) unregisterCall(id uint64) {

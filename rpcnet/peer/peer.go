@@ -100,7 +100,7 @@ type Peers struct {
 	ctx    context.Context // ends at Close
 	cancel context.CancelFunc
 	wg     sync.WaitGroup // of all goroutines but jobs, and of Serve calls
-	jobs   gopool.Pool    // runs inbound calls
+	jobs   gopool.Pool    // runs inbound calls, and failIfOvertaken
 
 	mu     sync.Mutex
 	slots  map[route]*connSlot

@@ -561,6 +561,56 @@ func TestPeerDoubtsTheSilent(t *testing.T) {
 	})
 }
 
+// stalledConn reads nothing after the hello until resume is closed.
+type stalledConn struct {
+	pipeConn
+	greeted atomic.Bool
+	resume  <-chan struct{}
+}
+
+func (c *stalledConn) Write(b []byte) (int, error) {
+	c.greeted.Store(true)
+	return c.pipeConn.Write(b)
+}
+
+func (c *stalledConn) Read(b []byte) (int, error) {
+	if c.greeted.Load() {
+		<-c.resume
+	}
+	return c.pipeConn.Read(b)
+}
+
+// A call waits on a connection that responds again after some seconds. It fails early only if a new connection works
+// meanwhile.
+func TestCallOnStalledConnection(t *testing.T) {
+	for name, want := range map[string]wire.Code{"lost packets": wire.Code_UNAVAILABLE, "paused peer": wire.Code_OK} {
+		t.Run(name, func(t *testing.T) {
+			var resume chan struct{}
+			var accepted atomic.Int32
+			serve := func(server *Peers, c net.Conn) {
+				if accepted.Add(1) == 1 {
+					c = &stalledConn{pipeConn: c.(pipeConn), resume: resume}
+				} else if name == "paused peer" {
+					<-resume
+					time.Sleep(time.Millisecond) // the handshake's round trip
+				}
+				server.Serve(c)
+			}
+			bubblePeers(t, serve, func(t *testing.T, client *Peers) {
+				resume = make(chan struct{})
+				time.AfterFunc(3*probeTimeout, func() { close(resume) })
+				abandoned, cancel := context.WithTimeout(t.Context(), probeTimeout/4)
+				defer cancel()
+				go func() { _, _ = client.call(abandoned, route{addr: "n1"}, "echo", nil) }()
+				_, err := client.call(t.Context(), route{addr: "n1"}, "echo", nil)
+				<-resume
+				time.Sleep(time.Millisecond)
+				wantCode(t, err, want)
+			})
+		})
+	}
+}
+
 // TestPeerTrustsTheSlow: a connection whose far side lives stays, however long its calls
 // take.
 func TestPeerTrustsTheSlow(t *testing.T) {
