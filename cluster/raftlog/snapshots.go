@@ -129,6 +129,9 @@ type tidySink struct {
 
 func (s *tidySink) Close() error {
 	err := s.SnapshotSink.Close()
+	if errors.Is(err, os.ErrExist) { // the same snapshot was taken within this millisecond, and has its name
+		return s.store.finishWrite(s.ID(), err)
+	}
 	if err == nil {
 		err = s.store.removeTwins(s.ID())
 	}

@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"syscall"
 	"testing"
+	"testing/synctest"
 
 	"github.com/hashicorp/raft"
 
@@ -92,4 +93,21 @@ func TestUnfinishedSnapshotsAreRemoved(t *testing.T) {
 	if kept, err := snaps.List(); err != nil || len(kept) != 1 || kept[0].Index != 20 {
 		t.Errorf("%v %v", kept, err)
 	}
+}
+
+// Raft names a snapshot by its last entry and the time, which stands still here.
+func TestSameSnapshotTwiceInAMillisecond(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		dir := t.TempDir()
+		snaps, err := OpenSnapshots(dir)
+		rig.Must(t, err)
+		for range 2 {
+			sink, err := CreateSnapshot(snaps, &raft.SnapshotMeta{Version: 1, Index: 7, Term: 3})
+			rig.Must(t, err)
+			rig.Must(t, sink.Close())
+		}
+		if entries, _ := os.ReadDir(filepath.Join(dir, SnapshotDir)); len(entries) != 1 {
+			t.Errorf("the folder has %v", entries)
+		}
+	})
 }
