@@ -39,9 +39,10 @@ var boundKey = []byte("lease-bound")
 // fence for a time. A withdrawal is its permanent agreement to the fence, after the promise has run out. lease.Server
 // has these rules; this type adds the lock, and stores on disk what must survive a restart.
 type promises struct {
-	// mu guards server. Read the clock only after taking mu, so that grants and withdrawals see ascending times.
-	mu     sync.Mutex
-	server *lease.Server
+	// mu guards server and transits. Read the clock only after taking mu, so that grants and withdrawals see ascending times.
+	mu       sync.Mutex
+	server   *lease.Server
+	transits lease.Transits
 
 	// writing is a semaphore that serializes disk writes; acquire it before mu.
 	// It is not a mutex, because the disk may hang and waiters must be able to
@@ -138,7 +139,8 @@ func (p *promises) writeBounds(bound time.Duration, over uint64) error {
 
 // GrantRenewal returns this voter's response to a worker's request to renew its lease.
 func (c *Cluster) GrantRenewal(worker string, r lease.Renewal) lease.Grant {
-	if c.FindsLate(worker) { // renewals that trickle in would put off the fence of a worker that has long given up
+	// Renewals that trickle in would put off the fence of a worker that has long given up.
+	if c.isAbandoned(r) || c.FindsLate(worker) {
 		return lease.Grant{Server: c.cfg.ID, Nonce: r.Nonce, T: r.T, Code: wire.Code_UNAVAILABLE, Leads: c.hasQuorum()}
 	}
 	p := &c.promises
@@ -149,6 +151,14 @@ func (c *Cluster) GrantRenewal(worker string, r lease.Renewal) lease.Grant {
 	p.mu.Unlock()
 	c.updateLeaseBounds(now, r.T)
 	return lease.Grant{Server: c.cfg.ID, Nonce: r.Nonce, T: r.T, Code: code, Leads: c.hasQuorum()}
+}
+
+// isAbandoned reports whether a renewal arrives so late that its sender no longer waits for the response.
+func (c *Cluster) isAbandoned(r lease.Renewal) bool {
+	p := &c.promises
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.transits.IsAbandoned(env.BootTime(c.cfg.Clock), r)
 }
 
 // leaseFacts reads from this node's replica and log what decides whether a worker's lease may be renewed: whether the
@@ -270,6 +280,7 @@ func (c *Cluster) serveRenew(_ context.Context, req *wire.RenewReq) (*wire.Renew
 		Nonce:       req.GetNonce(),
 		T:           durationOf(req.GetLeaseUs()),
 		Config:      req.GetVoterConfig(),
+		SentAt:      durationOf(req.GetSentUs()),
 	})
 	return &wire.RenewResp{Nonce: g.Nonce, Code: g.Code, LeaseUs: req.GetLeaseUs(), Leads: g.Leads}, nil
 }
@@ -291,6 +302,7 @@ func (c *Cluster) SendRenewal(ctx context.Context, worker string, r lease.Renewa
 	}
 	resp, err := group.CallServer(ctx, c.group, r.Server, methodRenew, &wire.RenewReq{
 		Worker: worker, Incarnation: r.Incarnation, Nonce: r.Nonce, LeaseUs: uint64(r.T / time.Microsecond), VoterConfig: r.Config,
+		SentUs: uint64(r.SentAt / time.Microsecond),
 	})
 	return lease.Grant{
 		Server: r.Server,

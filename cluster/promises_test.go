@@ -93,6 +93,19 @@ func renew(t *testing.T, c *Cluster, incarnation uint64, length time.Duration) {
 	t.Fatalf("no promise of %v", length)
 }
 
+// L6: a renewal that has waited in a queue for seconds gets no promise.
+func TestAbandonedRenewalIsDenied(t *testing.T) {
+	t.Parallel()
+	clock := &stoppedClock{now: time.Hour}
+	c := promisesOn(t, raft.NewInmemStore(), clock, false)
+	r := lease.Renewal{Incarnation: 7, T: lease.TDefault}
+	c.isAbandoned(r)
+	clock.now += 2 * lease.TDefault
+	if g := c.GrantRenewal("worker", r); g.Code != wire.Code_UNAVAILABLE {
+		t.Errorf("the response is %v", g.Code)
+	}
+}
+
 // L3: a server that starts again waits for as long as its promises were, not for the
 // longest that any could be; and for no longer than those that it makes now.
 func TestRestartWaitsForWhatItPromised(t *testing.T) {

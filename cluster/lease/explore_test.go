@@ -191,7 +191,7 @@ func (x *model) key() string {
 	)
 	k.add(int(x.holder.incarnation), int(x.holder.config), since(x.holder.until, x.now), flag(x.holder.held))
 	for _, s := range x.holder.pending {
-		k.add('w', int(s.Server[0]), int(s.Nonce), int(s.Config), since(s.at, x.now), int(s.T))
+		k.add('w', int(s.Server[0]), int(s.Nonce), int(s.Config), since(s.SentAt, x.now), int(s.T))
 	}
 	for _, v := range []byte(allServers) {
 		if g, ok := x.holder.grants[string(v)]; ok {
@@ -428,7 +428,7 @@ func (x *model) receive(m message) bool {
 		if x.m.replyTime {
 			for i := range x.holder.pending {
 				if x.holder.pending[i].Nonce == m.grant.Nonce {
-					x.holder.pending[i].at = x.now
+					x.holder.pending[i].SentAt = x.now
 				}
 			}
 		}

@@ -18,7 +18,8 @@ type Renewal struct {
 	Incarnation uint64
 	Nonce       uint64
 	T           time.Duration
-	Config      uint64 // log index of the voter configuration for which the promise is requested
+	Config      uint64        // log index of the voter configuration for which the promise is requested
+	SentAt      time.Duration // on the worker's clock
 }
 
 // Grant is a server's response to a Renewal.
@@ -40,12 +41,6 @@ func (g Grant) EndsIncarnation() bool {
 	return g.Code == wire.Code_LEASE_WITHDRAWN || g.Code == wire.Code_WORKER_FENCED
 }
 
-// pendingRenewal is a Renewal without a response yet, and its send time.
-type pendingRenewal struct {
-	Renewal
-	at time.Duration
-}
-
 // granted is the latest promise of one server.
 type granted struct {
 	at time.Duration // when the renewal was sent
@@ -59,7 +54,7 @@ type Holder struct {
 	config      uint64
 	voters      []string
 	nonce       uint64
-	pending     []pendingRenewal // sorted by nonce
+	pending     []Renewal // without a response yet, sorted by nonce
 	// grants holds the latest promise of each voter of config to incarnation.
 	grants map[string]granted
 	// until is the end of the lease. Invariant: it never decreases within an
@@ -110,11 +105,11 @@ func (h *Holder) NextRenewals(now, t time.Duration) []Renewal {
 
 func (h *Holder) newRenewal(server string, now, t time.Duration) Renewal {
 	h.nonce++
-	r := Renewal{Server: server, Incarnation: h.incarnation, Nonce: h.nonce, T: t, Config: h.config}
+	r := Renewal{Server: server, Incarnation: h.incarnation, Nonce: h.nonce, T: t, Config: h.config, SentAt: now}
 	if len(h.pending) >= renewalsMax {
 		h.pending = slices.Delete(h.pending, 0, len(h.pending)-renewalsMax+1)
 	}
-	h.pending = append(h.pending, pendingRenewal{r, now})
+	h.pending = append(h.pending, r)
 	return r
 }
 
@@ -127,7 +122,7 @@ func (h *Holder) IsLeaderSilent(now, t time.Duration) bool {
 // ReceiveGrant processes the response to a renewal. It reports whether the incarnation has
 // ended, in which case the worker must stop serving and register again.
 func (h *Holder) ReceiveGrant(g Grant) (over bool) {
-	i, ok := slices.BinarySearchFunc(h.pending, g.Nonce, func(s pendingRenewal, nonce uint64) int {
+	i, ok := slices.BinarySearchFunc(h.pending, g.Nonce, func(s Renewal, nonce uint64) int {
 		return cmp.Compare(s.Nonce, nonce)
 	})
 	if !ok || h.pending[i].Server != g.Server {
@@ -136,15 +131,15 @@ func (h *Holder) ReceiveGrant(g Grant) (over bool) {
 	s := h.pending[i]
 	h.pending = slices.Delete(h.pending, i, i+1)
 	if g.EndsIncarnation() {
-		h.BeginIncarnation(0, s.at)
+		h.BeginIncarnation(0, s.SentAt)
 		return true
 	}
 	if g.Leads {
-		h.leaderContact = max(h.leaderContact, s.at)
+		h.leaderContact = max(h.leaderContact, s.SentAt)
 	}
 	if g.Code == wire.Code_OK && s.T > 0 && g.T == s.T && s.Config == h.config {
-		if old, ok := h.grants[g.Server]; !ok || s.at+ShrinkForDrift(s.T) > old.at+ShrinkForDrift(old.t) {
-			h.grants[g.Server] = granted{s.at, s.T}
+		if old, ok := h.grants[g.Server]; !ok || s.SentAt+ShrinkForDrift(s.T) > old.at+ShrinkForDrift(old.t) {
+			h.grants[g.Server] = granted{s.SentAt, s.T}
 		}
 		h.extendLease()
 	}

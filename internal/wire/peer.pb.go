@@ -3253,6 +3253,7 @@ type RenewReq struct {
 	Nonce         uint64                 `protobuf:"varint,3,opt,name=nonce,proto3" json:"nonce,omitempty"`
 	LeaseUs       uint64                 `protobuf:"varint,4,opt,name=lease_us,json=leaseUs,proto3" json:"lease_us,omitempty"`
 	VoterConfig   uint64                 `protobuf:"varint,5,opt,name=voter_config,json=voterConfig,proto3" json:"voter_config,omitempty"` // as the worker has applied it
+	SentUs        uint64                 `protobuf:"varint,6,opt,name=sent_us,json=sentUs,proto3" json:"sent_us,omitempty"`                // on the worker's clock
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3313,6 +3314,13 @@ func (x *RenewReq) GetLeaseUs() uint64 {
 func (x *RenewReq) GetVoterConfig() uint64 {
 	if x != nil {
 		return x.VoterConfig
+	}
+	return 0
+}
+
+func (x *RenewReq) GetSentUs() uint64 {
+	if x != nil {
+		return x.SentUs
 	}
 	return 0
 }
@@ -5121,13 +5129,14 @@ const file_wire_peer_proto_rawDesc = "" +
 	"ConfirmReq\x120\n" +
 	"\x06offers\x18\x01 \x03(\v2\x18.baton.wire.v1.MoveOfferR\x06offers\"B\n" +
 	"\vConfirmResp\x123\n" +
-	"\aanswers\x18\x01 \x03(\v2\x19.baton.wire.v1.MoveAnswerR\aanswers\"\x98\x01\n" +
+	"\aanswers\x18\x01 \x03(\v2\x19.baton.wire.v1.MoveAnswerR\aanswers\"\xb1\x01\n" +
 	"\bRenewReq\x12\x16\n" +
 	"\x06worker\x18\x01 \x01(\tR\x06worker\x12 \n" +
 	"\vincarnation\x18\x02 \x01(\x04R\vincarnation\x12\x14\n" +
 	"\x05nonce\x18\x03 \x01(\x04R\x05nonce\x12\x19\n" +
 	"\blease_us\x18\x04 \x01(\x04R\aleaseUs\x12!\n" +
-	"\fvoter_config\x18\x05 \x01(\x04R\vvoterConfig\"{\n" +
+	"\fvoter_config\x18\x05 \x01(\x04R\vvoterConfig\x12\x17\n" +
+	"\asent_us\x18\x06 \x01(\x04R\x06sentUs\"{\n" +
 	"\tRenewResp\x12\x14\n" +
 	"\x05nonce\x18\x01 \x01(\x04R\x05nonce\x12'\n" +
 	"\x04code\x18\x02 \x01(\x0e2\x13.baton.wire.v1.CodeR\x04code\x12\x19\n" +
