@@ -1,10 +1,12 @@
 package archive
 
 import (
+	"context"
 	"fmt"
 	"slices"
 	"time"
 
+	"github.com/baton-cluster/baton/fsm"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/store/state"
 )
@@ -94,10 +96,31 @@ func checkDoubts(cell string, doubts []Doubt, at time.Time) error {
 
 // checkTimeOfReplay repeats CheckTime with the manifest of a replayed state, because the target's copy may be lost or
 // old. The state's open doubt counts only if no later copy says how it has ended.
-func checkTimeOfReplay(cut Cut, replayed *wire.ArchiveManifest) error {
+func (r *Reader) checkTimeOfReplay(ctx context.Context, cut Cut, replayed *wire.ArchiveManifest) error {
 	doubts := closedDoubts(replayed)
 	if replayed.GetVersion() > cut.Chain.Manifest.GetVersion() {
 		doubts = allDoubts(replayed)
 	}
-	return checkDoubts(cut.Chain.ID.Cell, doubts, cut.asked)
+	err := checkDoubts(cut.Chain.ID.Cell, doubts, cut.asked)
+	if err != nil || cut.asked.IsZero() || cut.Chain.Manifest != nil || len(closedDoubts(replayed)) == 0 {
+		return err
+	}
+	return r.checkTimeOfNewestState(ctx, cut)
+}
+
+// checkTimeOfNewestState repeats CheckTime with the manifest of the chain's newest state, which it replays for that. If the
+// backup's clock had followed a step before the cut, only a later manifest tells whether the clocks have returned.
+func (r *Reader) checkTimeOfNewestState(ctx context.Context, cut Cut) error {
+	intervals := cut.Chain.Intervals()
+	last := intervals[len(intervals)-1]
+	return r.WithScratch(func(r *Reader, newest *fsm.FSM) error {
+		_, err := r.Replay(ctx, last.cut(Moment{Index: last.End().Last}), newest)
+		switch {
+		case wire.CodeOf(err) == wire.Code_SNAPSHOT_BAD: // damage after the moment must not prevent its restore
+			return nil
+		case err != nil:
+			return err
+		}
+		return checkDoubts(cut.Chain.ID.Cell, allDoubts(newest.Store().Archive().GetManifest()), cut.asked)
+	})
 }

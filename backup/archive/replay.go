@@ -36,7 +36,7 @@ func (r *Reader) Replay(ctx context.Context, cut Cut, into *fsm.FSM) (Reached, e
 	if fork != nil && into.Store().Index() >= fork.index { // the clocks have stepped
 		return Reached{}, fork.err()
 	}
-	if err := checkTimeOfReplay(cut, into.Store().Archive().GetManifest()); err != nil {
+	if err := r.checkTimeOfReplay(ctx, cut, into.Store().Archive().GetManifest()); err != nil {
 		return Reached{}, err
 	}
 	if cut.HasSum && into.Store().Cells().BackupPart().Sum != cut.Sum {

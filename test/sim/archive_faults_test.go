@@ -106,19 +106,20 @@ func (a *faultyArchive) work(d time.Duration) {
 func (a *faultyArchive) stepClocks() {
 	steps := []time.Duration{time.Hour, -10 * time.Minute, 2 * time.Minute, 30 * 24 * time.Hour}
 	step := steps[a.rng.IntN(len(steps))]
-	add := func(d time.Duration) {
-		a.note("all wall clocks step by %v", d)
-		for _, m := range a.machines {
-			m.clock.steps.wall.Add(int64(d))
-		}
-	}
-	add(step)
+	a.stepAllClocks(step)
 	if a.rng.IntN(4) == 0 {
 		rig.Must(a.t, a.admin.TransferLeader(a.c.within(patience)))
 	}
 	a.work(8 * time.Second)
-	add(-step)
+	a.stepAllClocks(-step)
 	a.work(8 * time.Second)
+}
+
+func (a *faultyArchive) stepAllClocks(d time.Duration) {
+	a.note("all wall clocks step by %v", d)
+	for _, m := range a.machines {
+		m.clock.steps.wall.Add(int64(d))
+	}
 }
 
 func (a *faultyArchive) fileNames() []string {
@@ -212,6 +213,36 @@ func (a *faultyArchive) checkNewest() {
 	if state := a.restore(a.listClusters(), archive.Moment{}); state == nil || state.Store().Index() < last.index {
 		a.violation("index %d cannot be restored, although the target has been well for %v", last.index, lossHealedWithin)
 	}
+}
+
+// TestLostManifestHidesNoDoubt: a step of the clocks at an election is taken for an outage. That the times after it were
+// wrong is known only when the clocks return, and so not in the state of those times.
+func TestLostManifestHidesNoDoubt(t *testing.T) {
+	const step = 2 * time.Minute
+	withArchive(t, 1, server.Backups{Interval: time.Second}, func(scene *archiveScene) {
+		a := &faultyArchive{archiveScene: scene, rng: rand.New(rand.NewPCG(1, 11))}
+		a.work(3 * time.Second)
+		began := time.Now()
+		a.work(3 * time.Second)
+		a.stepAllClocks(step)
+		rig.Must(a.t, a.admin.TransferLeader(a.c.within(patience)))
+		a.work(4 * time.Second)
+		wrong := time.Now().Add(step)
+		a.work(4 * time.Second)
+		a.stepAllClocks(-step)
+		a.work(8 * time.Second)
+		a.awaitShipped()
+
+		copies := a.namesOfKind(".json")
+		a.target.hidden.Store(&copies)
+		defer a.target.hidden.Store(nil)
+		if state := a.restore(a.listClusters(), archive.Moment{Time: wrong}); state != nil {
+			a.violation("a time that the clocks have shown too early restores index %d", state.Store().Index())
+		}
+		if a.restore(a.listClusters(), archive.Moment{Time: began}) == nil {
+			a.violation("a time before the step is refused")
+		}
+	})
 }
 
 // TestEmptySegmentLeadsToABase: the newest segment keeps its name and loses its content, as in a crash of a file server.
