@@ -204,6 +204,7 @@ func openFormer(t *testing.T, ctx context.Context, dir string) (*Node, *baton.Cl
 	cfg := Config{
 		Name: "n1", Data: filepath.Join(dir, "n1"), PKI: filepath.Join(dir, "pki"), UserAddr: "127.0.0.1:0", MgmtAddr: "127.0.0.1:0",
 		AdvertiseMgmt: formerAddr, Expect: 1, Profile: "local", Authorize: Anyone, Mux: mux,
+		TrustClocks: true, // the node has been down since the archive was written
 	}
 	n, err := Open(ctx, cfg)
 	rig.Must(t, err)
