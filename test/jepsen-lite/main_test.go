@@ -51,8 +51,8 @@ func tryMutant(t *testing.T, bin, faults, seed, duration string, more ...string)
 	return code, r
 }
 
-// seedsMax is how many runs a mutant gets to show itself in: faults hit by chance.
-const seedsMax = 3
+// seedsMax is how many runs a mutant gets to show itself in. Faults hit by chance: stale-owner shows in two of three runs.
+const seedsMax = 6
 
 // TestMutants: a run reports the expected violation for each mutant whose checker is jepsen-lite.
 func TestMutants(t *testing.T) {
@@ -72,7 +72,10 @@ func TestMutants(t *testing.T) {
 				requireSDK(t)
 			}
 			var overlay string
-			flags := []string{"--fail-fast"}
+			var flags []string
+			if m.Nemesis != "fence-late" { // there, a client that is displaced would end the run before two owners show
+				flags = append(flags, "--fail-fast")
+			}
 			switch {
 			case mutants.AreSwitchedOff():
 			case m.Name == staleCache.Name:
