@@ -2,6 +2,7 @@ package sim
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"sync"
@@ -85,9 +86,19 @@ func (s *stage) named(name string) *machine {
 	return s.machines[i]
 }
 
-// leader and followers are the machines of those that vote.
-func (s *stage) leader() *machine { return s.named(s.status().Leader) }
+// leader returns the leader's machine. Right after a transfer, the node that responds may not know it yet.
+func (s *stage) leader() *machine {
+	var name string
+	s.await(patience, "a leader", func() error {
+		if name = s.status().Leader; name == "" {
+			return errors.New("the status names no leader")
+		}
+		return nil
+	})
+	return s.named(name)
+}
 
+// followers returns the machines of the other voters.
 func (s *stage) followers() (all []*machine) {
 	st := s.status()
 	for _, n := range st.Nodes {
