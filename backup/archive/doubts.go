@@ -108,8 +108,8 @@ func (r *Reader) checkTimeOfReplay(ctx context.Context, cut Cut, replayed *wire.
 	return r.checkTimeOfNewestState(ctx, cut)
 }
 
-// checkTimeOfNewestState repeats CheckTime with the manifest of the chain's newest state, which it replays for that. If the
-// backup's clock had followed a step before the cut, only a later manifest tells whether the clocks have returned.
+// checkTimeOfNewestState repeats CheckTime with the manifest of the chain's newest state, which it replays for that. A step of
+// the clocks before the cut may have been a mistake. Only a manifest from after its correction records that.
 func (r *Reader) checkTimeOfNewestState(ctx context.Context, cut Cut) error {
 	intervals := cut.Chain.Intervals()
 	last := intervals[len(intervals)-1]

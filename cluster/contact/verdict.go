@@ -76,7 +76,7 @@ func (t *Tracker) distrustsLeader() bool {
 
 // confirmsDistrust reports whether another voter distrusts the leader, and this server has had a late ping or missed
 // heartbeats. Each connection of a lossy leader stalls by itself. If this server waited for more evidence, the leader
-// could keep its quorum until the servers with less luck are cut off.
+// could keep its quorum until a healthy server, whose connection stalls for longer, is cut off.
 func (t *Tracker) confirmsDistrust() bool {
 	missedHeartbeats := t.unheardRound > max(t.electedRound, t.round-historyRounds/2)
 	distrusts := func(id string) bool { return t.pings[id].message.Distrusts }
