@@ -28,7 +28,11 @@ func (h commitWatcher) Handle(ctx context.Context, r slog.Record) error {
 	if notify := h.m.w.committed.Load(); notify != nil && r.Message == cells.CommittedMessage {
 		attrs := map[string]string{}
 		r.Attrs(func(a slog.Attr) bool { attrs[a.Key] = a.Value.String(); return true })
+		began := time.Now()
 		(*notify)(h.m, attrs["command"], attrs["session"])
+		if time.Since(began) > 0 {
+			h.m.w.violation("the function of onCommit has let virtual time pass after %s", attrs["command"])
+		}
 	}
 	if !h.Handler.Enabled(ctx, r.Level) {
 		return nil
@@ -36,7 +40,8 @@ func (h commitWatcher) Handle(ctx context.Context, r slog.Record) error {
 	return h.Handler.Handle(ctx, r)
 }
 
-// onCommit makes each commitWatcher call notify. The response to the commit waits for it.
+// onCommit makes each commitWatcher call notify, before the response to the commit is sent. notify must not sleep or call a
+// node. It blocks the node's log output, and a goroutine that logs under a mutex would then stop virtual time for good.
 func (w *world) onCommit(notify func(m *machine, command, session string)) {
 	w.committed.Store(&notify)
 }

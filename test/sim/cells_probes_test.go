@@ -178,15 +178,18 @@ func (p *cellProbes) checkExists(m *machine, id string) {
 	}
 }
 
-// bumpImported changes an idle session before the source has learned of its import, which may thus be repeated (C4).
+// bumpImported changes an idle session while the response to its import travels to the source, which may repeat it (C4).
 func (p *cellProbes) bumpImported(m *machine, id string) {
 	if !slices.Contains(p.idle, id) {
 		return
 	}
-	count, err := m.running().Call(p.c.within(500*time.Millisecond), id, "bump", nil)
-	if _, isRepeat := p.bumps.Swap([2]string{id, string(count)}, nil); isRepeat && err == nil {
-		p.s.violation("%s has counted to %s twice", id, count)
-	}
+	node := m.running()
+	p.c.jobs.Go(func() {
+		count, err := node.Call(p.c.within(500*time.Millisecond), id, "bump", nil)
+		if _, isRepeat := p.bumps.Swap([2]string{id, string(count)}, nil); isRepeat && err == nil {
+			p.s.violation("%s has counted to %s twice", id, count)
+		}
+	})
 }
 
 // openWitnesses opens sessions whose epochs are above the counters of the new cells. check finds those that have fallen (C5).
