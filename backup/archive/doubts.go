@@ -108,8 +108,8 @@ func (r *Reader) checkTimeOfReplay(ctx context.Context, cut Cut, replayed *wire.
 	return r.checkTimeOfNewestState(ctx, cut)
 }
 
-// checkTimeOfNewestState repeats CheckTime with the manifest of the chain's newest state, which it replays for that. A step of
-// the clocks before the cut may have been a mistake. Only a manifest from after its correction records that.
+// checkTimeOfNewestState replays the chain's newest state, and repeats CheckTime with its manifest. If the clocks were set
+// forward by mistake and later set back, only a manifest written after that shows that the times in between were wrong.
 func (r *Reader) checkTimeOfNewestState(ctx context.Context, cut Cut) error {
 	intervals := cut.Chain.Intervals()
 	last := intervals[len(intervals)-1]

@@ -75,8 +75,8 @@ func (t *Tracker) distrustsLeader() bool {
 }
 
 // confirmsDistrust reports whether another voter distrusts the leader, and this server has had a late ping or missed
-// heartbeats. Each connection of a lossy leader stalls by itself. If this server waited for more evidence, the leader
-// could keep its quorum until a healthy server, whose connection stalls for longer, is cut off.
+// heartbeats. One such sign is enough, because a leader that loses packets may still reach one voter well by chance.
+// With that voter it would keep its quorum, and then fence a healthy server that it reaches badly.
 func (t *Tracker) confirmsDistrust() bool {
 	missedHeartbeats := t.unheardRound > max(t.electedRound, t.round-historyRounds/2)
 	distrusts := func(id string) bool { return t.pings[id].message.Distrusts }

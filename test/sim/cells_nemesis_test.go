@@ -41,7 +41,7 @@ func (h commitWatcher) Handle(ctx context.Context, r slog.Record) error {
 }
 
 // onCommit makes each commitWatcher call notify, before the response to the commit is sent. notify must not sleep or call a
-// node. It blocks the node's log output, and a goroutine that logs under a mutex would then stop virtual time for good.
+// node, because the node's other log calls wait for it. If one of them holds a contended mutex, virtual time cannot advance.
 func (w *world) onCommit(notify func(m *machine, command, session string)) {
 	w.committed.Store(&notify)
 }
