@@ -45,7 +45,7 @@ func (f *cellFinder) survey(ctx context.Context) (s survey) {
 	answers, silent, refused := f.c.queryPeers(ctx, f.c.peerAddrs())
 	s.silent = silent
 	if len(answers) == 0 {
-		s.refused = refused
+		s.refused = f.c.fatalRefusal(ctx, refused)
 	}
 	s.add(f.name, answers)
 	var referrals []string

@@ -16,7 +16,6 @@ import (
 	"github.com/baton-cluster/baton/cluster/internal/discovery"
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/rpcnet/peer"
 )
 
 // readyPoll is the polling interval of WaitReady.
@@ -251,9 +250,8 @@ func (c *Cluster) peerAddrs() []string {
 
 // queryPeers sends a discovery request to the given addresses in parallel, after resolving their host names. It returns
 // one response for each other node that has responded. The result silent describes each address that has failed, as in
-// "10.0.0.2:7401 (no answer)". The result refused is set if a node has refused this node permanently; see
-// isPermanentRefusal.
-func (c *Cluster) queryPeers(ctx context.Context, peers []string) (answers []*wire.FindResp, silent []string, refused error) {
+// "10.0.0.2:7401 (no answer)". The result refused has the errors of those that have refused this node permanently.
+func (c *Cluster) queryPeers(ctx context.Context, peers []string) (answers []*wire.FindResp, silent []string, refused refusals) {
 	ctx, cancel := context.WithTimeout(ctx, c.cfg.Timings.Call)
 	defer cancel()
 	// Limit DNS lookups to half the timeout, to leave time for the nodes whose
@@ -271,6 +269,7 @@ func (c *Cluster) queryPeers(ctx context.Context, peers []string) (answers []*wi
 		}()
 	}
 	wg.Wait()
+	refused = refusals{}
 	seen := map[string]bool{c.cfg.ID: true} // an address may be this node's own
 	for i, resp := range got {
 		if resp == nil {
@@ -279,8 +278,8 @@ func (c *Cluster) queryPeers(ctx context.Context, peers []string) (answers []*wi
 				continue
 			}
 			silent = append(silent, fmt.Sprintf("%s (%s)", addrs[i], discovery.ShortCause(errs[i])))
-			if isPermanentRefusal(errs[i]) && !c.hasSuperseded(errs[i]) {
-				refused = fmt.Errorf("%s cannot be joined: %w", addrs[i], errs[i])
+			if isPermanentRefusal(errs[i]) {
+				refused[addrs[i]] = errs[i]
 			}
 			continue
 		}
@@ -290,22 +289,6 @@ func (c *Cluster) queryPeers(ctx context.Context, peers []string) (answers []*wi
 		}
 	}
 	return answers, silent, refused
-}
-
-// hasSuperseded reports whether a refusal comes from a node that a restore or a recovery has left behind, and which must not
-// keep this node from starting (P11). A new cluster that no node has joined yet still gives way, because the old one may work.
-func (c *Cluster) hasSuperseded(refusal error) bool {
-	return errors.Is(refusal, peer.ErrOlderCluster) && len(c.Servers()) > 1
-}
-
-// isPermanentRefusal reports whether err is a refusal that no retry will change: the two nodes do not
-// belong together.
-func isPermanentRefusal(err error) bool {
-	switch wire.CodeOf(err) {
-	case wire.Code_NOT_AUTHORISED, wire.Code_WRONG_CLUSTER, wire.Code_WRONG_VERSION, wire.Code_ID_USED, wire.Code_PREDECESSOR_ALIVE:
-		return true
-	}
-	return false
 }
 
 func (c *Cluster) queryPeer(ctx context.Context, addr string) (*wire.FindResp, error) {

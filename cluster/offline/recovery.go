@@ -267,7 +267,7 @@ func (o *Dir) planRecovery(st *store.Store, index uint64, voter string, b *store
 	}
 	b.Voter, b.Index = voter, max(index, st.Index())+1
 	if b.ClusterID == nil {
-		b.ClusterID = wire.RecoveredClusterID(id, former)
+		b.ClusterID = wire.RecoveredClusterID(id, former, time.UnixMicro(b.WallUS))
 	}
 	if st.Cells().Enabled() {
 		b.LogID, b.Index = id, b.Index+indexLeap

@@ -80,7 +80,7 @@ func TestSessionEndsWithItsCluster(t *testing.T) {
 
 var (
 	formerID    = bytes.Repeat([]byte{1}, wire.IDBytes)
-	successorID = wire.RecoveredClusterID(bytes.Repeat([]byte{2}, wire.IDBytes), formerID)
+	successorID = wire.RecoveredClusterID(bytes.Repeat([]byte{2}, wire.IDBytes), formerID, time.Unix(0, 0))
 )
 
 // The cluster was restored, and one of its nodes is at an address that the client knows. A session

@@ -1,25 +1,39 @@
 package wire
 
-import "slices"
+import (
+	"encoding/binary"
+	"slices"
+	"time"
+)
 
-// lineageBytes is the length of the id prefix that a cluster shares with the clusters
-// that were restored or recovered from its state.
-const lineageBytes = IDBytes / 2
+// The id of a restored or recovered cluster has four parts: the lineage, which it shares with the cluster whose state it
+// has; two zero bytes; the time of the recovery in Unix seconds; and two random bytes. Any other id is random.
+const (
+	lineageBytes = IDBytes / 2
+	recoveredAt  = lineageBytes + 2
+)
 
-// RecoveredClusterID returns the id of a cluster that is created from the state of cluster
-// former: the random id with former's prefix. The byte after that prefix counts the generations, modulo 256.
-func RecoveredClusterID(random, former []byte) []byte {
+// RecoveredClusterID returns the id of a cluster that is created at the time now, from the state of cluster former.
+// The argument random has IDBytes bytes. The result succeeds former, whatever the clock shows.
+func RecoveredClusterID(random, former []byte, now time.Time) []byte {
 	id := slices.Clone(random)
 	copy(id, LineageOf(former))
-	if len(former) == IDBytes {
-		id[lineageBytes] = former[lineageBytes] + 1
-	}
+	clear(id[lineageBytes:recoveredAt])
+	binary.BigEndian.PutUint32(id[recoveredAt:], max(uint32(now.Unix()), recoveryTime(former)+1))
 	return id
 }
 
-// Succeeds reports whether the cluster id is of a later generation than other, in the same lineage. It compares as RFC 1982 does.
+// recoveryTime returns when a cluster was restored or recovered, in Unix seconds, or 0 if it was not.
+func recoveryTime(id []byte) uint32 {
+	if len(id) != IDBytes || binary.BigEndian.Uint16(id[lineageBytes:]) != 0 {
+		return 0
+	}
+	return binary.BigEndian.Uint32(id[recoveredAt:])
+}
+
+// Succeeds reports whether the cluster id has the lineage of other, and was restored or recovered later.
 func Succeeds(id, other []byte) bool {
-	return SameLineage(id, other) && int8(id[lineageBytes]-other[lineageBytes]) > 0
+	return SameLineage(id, other) && recoveryTime(id) > recoveryTime(other)
 }
 
 // LineageOf returns the part of a cluster's id that its restored and recovered successors share.

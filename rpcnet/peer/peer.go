@@ -362,9 +362,6 @@ func dialSecure(
 	}
 	if err != nil {
 		_ = raw.Close()
-		if hasOlderCertificate(conf, err) {
-			return nil, fromOlderCluster(handshakeError(addr, err))
-		}
 		return nil, handshakeError(addr, err)
 	}
 	if !stop() {
@@ -407,6 +404,10 @@ func (p *Peers) checkHello(theirs *wire.PeerHello) error {
 	return p.checkCluster(theirs.ClusterId)
 }
 
+// ErrReplaced is wrapped by the error of a call to a node whose cluster has the same origin as this node's, and was
+// restored or recovered later.
+var ErrReplaced = errors.New("the peer's cluster has replaced this node's")
+
 // checkCluster returns an error if both cluster ids are known and differ.
 func (p *Peers) checkCluster(theirs []byte) error {
 	ours := p.cfg.ClusterID()
@@ -419,8 +420,9 @@ func (p *Peers) checkCluster(theirs []byte) error {
 		ours,
 		theirs,
 	)
-	if wire.Succeeds(ours, theirs) {
-		return fromOlderCluster(err)
+	if wire.Succeeds(theirs, ours) {
+		err.Message += ". The second was restored or recovered later: stop the nodes of the cluster that you no longer want"
+		return &transportError{err: err, cause: ErrReplaced}
 	}
 	return err
 }

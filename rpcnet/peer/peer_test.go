@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"crypto/tls"
-	"crypto/x509"
 	"errors"
 	"fmt"
 	"io"
@@ -244,19 +243,6 @@ func TestPeerForeignCertificate(t *testing.T) {
 	defer intruder.Close()
 	_, err = intruder.call(t.Context(), route{addr: p.addr}, "echo", nil)
 	wantCode(t, err, wire.Code_NOT_AUTHORISED) // the server sees a foreign client
-}
-
-func TestOlderCertificate(t *testing.T) {
-	conf := pkitest.Node(t, "n1").PeerClient(rpcnet.ALPNPeer)
-	own, err := conf.GetClientCertificate(nil)
-	wantCode(t, err, wire.Code_OK)
-	for age, want := range map[time.Duration]bool{time.Hour: true, -time.Hour: false} {
-		theirs := []*x509.Certificate{{NotBefore: own.Leaf.NotBefore.Add(-age)}}
-		refusal := &tls.CertificateVerificationError{UnverifiedCertificates: theirs, Err: x509.UnknownAuthorityError{}}
-		if got := hasOlderCertificate(conf, refusal); got != want {
-			t.Errorf("a certificate that is older by %v: %v", age, got)
-		}
-	}
 }
 
 func TestPeerWrongCluster(t *testing.T) {
