@@ -9,7 +9,7 @@
 name: baton
 
 x-image: &image
-  image: baton:0.6.0
+  image: baton:0.7.0
   pull_policy: never
 
 x-node: &node
@@ -33,7 +33,7 @@ services:
   # Creates the CA at the first start, and a certificate for each node at every start.
   certificates:
     <<: *image
-    build: { context: .., dockerfile: deploy/Dockerfile, args: { VERSION: 0.6.0 } }
+    build: { context: .., dockerfile: deploy/Dockerfile, args: { VERSION: 0.7.0 } }
     user: root
     entrypoint: [sh, -ec]
     command:
