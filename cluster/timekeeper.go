@@ -8,6 +8,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
 	"github.com/baton-cluster/baton/cluster/group"
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/wire"
@@ -51,8 +53,8 @@ const (
 //
 // A jump must not make up for time that was lost before a deadline was set, or that deadline would end early. So the
 // jump comes before the new leader accepts its first command. If it is too long to trust, the leader accepts nothing until an
-// operator decides. And the recorded offset is kept above the fastest clock of a majority, while a jump reaches only the slowest
-// clock of a majority. One clock is in both majorities, so the jump is at most what that clock has measured as the outage.
+// operator decides. And each reading records the offsets of a majority, while a jump is only as long as the gap that a
+// majority shows. One clock is in both majorities, so the jump is at most what that clock has measured as the outage.
 //
 // A step ahead of the clocks while the cluster runs is an outage too, because the machines may have been suspended. If it
 // is too long to trust, the leader stops serving, and waits as after its election.
@@ -72,9 +74,6 @@ type timeKeeper struct {
 	// election if there was no check since. Any outage that the next check finds began after that time. The goroutines
 	// of two terms never overlap, so the field needs no lock.
 	sinceUS uint64
-	// ownSeenUS is this node's wall clock minus the time of entries, at the last check. ownStepUS is the sum of that
-	// clock's steps since the election, or since an offset was last recorded. Like sinceUS, they need no lock.
-	ownSeenUS, ownStepUS int64
 
 	mu sync.Mutex
 	// servedUntil is servedWithin after a serving leader has last read this node's clock, and quietUntil is when the next
@@ -149,19 +148,18 @@ func (k *timeKeeper) pendingError() error {
 func (k *timeKeeper) checkAtElection(r *group.Term, commit commitFunc) error {
 	var recorded *wire.WallClock
 	k.view(func(s *state.Reader) { recorded, k.sinceUS = s.WallClock(), s.TimeUS() })
-	k.ownSeenUS, k.ownStepUS = k.ownOffsetUS(r), 0
-	slack := recorded.GetOffsetUs() - k.ownSeenUS
+	slack := recorded.GetOffsetUs() - k.ownOffsetUS(r)
 	isClose := slack >= 0 && slack < wire.TimeJumpMin.Microseconds() // a clock that is far behind could hide an outage
 	if isClose && k.wasServed() && recorded.GetPendingUs() == 0 {
 		return nil
 	}
 	commit = markAtElection(commit)
 	if recorded == nil { // without an earlier offset, log time cannot jump
-		_ = k.check(r, k.readClocks(r, wallReadTimeoutElected, false), commit)
+		_ = k.check(k.readClocks(r, wallReadTimeoutElected, false), commit)
 		return nil
 	}
 	for {
-		if err := k.check(r, k.readClocksAtElection(r), commit); err != nil {
+		if err := k.check(k.readClocksAtElection(r), commit); err != nil {
 			k.log.Warn("the new leader cannot compare log time with the voters' clocks yet", "err", err)
 			return err
 		}
@@ -179,15 +177,6 @@ func (k *timeKeeper) checkAtElection(r *group.Term, commit commitFunc) error {
 // ownOffsetUS returns this node's wall clock minus the time of entries.
 func (k *timeKeeper) ownOffsetUS(r *group.Term) int64 {
 	return k.clock.Wall().UnixMicro() - int64(r.LogTimeUS(k.clock))
-}
-
-// noteOwnStep adds a step of this node's wall clock since the last check to ownStepUS. It leaves out slow drift.
-func (k *timeKeeper) noteOwnStep(r *group.Term) {
-	changeUS := k.ownOffsetUS(r) - k.ownSeenUS
-	k.ownSeenUS += changeUS
-	if max(changeUS, -changeUS) >= wire.TimeJumpMin.Microseconds() {
-		k.ownStepUS += changeUS
-	}
 }
 
 // readClocksAtElection reads the voters' clocks. After an outage, a voter that is still starting may settle a disagreement.
@@ -225,20 +214,24 @@ func (k *timeKeeper) awaitDecision(r *group.Term, commit commitFunc) error {
 // decide commits a decision, unless the clocks have changed since the operator could see the jump.
 func (k *timeKeeper) decide(r *group.Term, commit commitFunc, decision wire.JumpDecision) error {
 	seenUS := int64(k.recorded().GetPendingUs())
-	if err := k.check(r, k.readClocks(r, wallReadTimeout, false), commit); err != nil {
+	if err := k.check(k.readClocks(r, wallReadTimeout, false), commit); err != nil {
 		return wire.Errorf(wire.Code_UNAVAILABLE, "the voters' clocks cannot be read: %v", err)
 	}
 	recorded := k.recorded()
 	pendingUS := int64(recorded.GetPendingUs())
-	if pendingUS == 0 || !isSameStep(pendingUS, seenUS) {
+	if pendingUS == 0 || !isWithin(pendingUS, seenUS, sameStepWithin) {
 		return wire.Errorf(wire.Code_NO_SUCH_JUMP, "the clocks have just changed, so nothing was decided: see `baton status`")
+	}
+	clocks := proto.CloneOf(recorded).GetClocks()
+	for _, c := range clocks {
+		c.OffsetUs += pendingUS
 	}
 	return k.commitPlan(commit, []*wire.SyncTime{{
 		ReplacesUs: recorded.GetOffsetUs(),
 		OffsetUs:   recorded.GetOffsetUs() + pendingUS,
 		Several:    recorded.GetSeveral(),
 		Decision:   decision,
-		Steps:      noteStepAhead(recorded.GetSteps(), pendingUS),
+		Clocks:     clocks,
 	}})
 }
 
@@ -268,7 +261,7 @@ func (k *timeKeeper) run(ctx context.Context) {
 	commit := func(cmds []*wire.Command) ([]*wire.Result, error) { return k.group.ProposeWait(ctx, cmds...) }
 	for pause := wallCheckPoll; r != nil && ctx.Err() == nil; pause = min(2*pause, wallCheckEvery) {
 		ownUS := k.ownOffsetUS(r)
-		if k.check(r, k.readClocks(r, wallReadTimeout, true), commit) == nil {
+		if k.check(k.readClocks(r, wallReadTimeout, true), commit) == nil {
 			pause = wallCheckEvery
 		}
 		if k.pendingError() != nil {
@@ -285,8 +278,7 @@ func (k *timeKeeper) run(ctx context.Context) {
 
 // check commits the offset of the voters' clocks from log time, if the recorded offset needs an update. It fails with
 // errClocksSilent if the readings are not those of a majority, or with the error of the commit.
-func (k *timeKeeper) check(r *group.Term, readings clockReadings, commit commitFunc) error {
-	k.noteOwnStep(r)
+func (k *timeKeeper) check(readings clockReadings, commit commitFunc) error {
 	if !readings.hasQuorum() {
 		return errClocksSilent
 	}
@@ -297,13 +289,8 @@ func (k *timeKeeper) check(r *group.Term, readings clockReadings, commit commitF
 	}
 	report.isTrusted = k.trustsClocks
 	k.view(func(s *state.Reader) { report.entryTimeUS = s.EntryTimeUS() })
-	report.ownStepUS = k.ownStepUS
-	plan := planSyncTime(recorded, report)
-	if err := k.commitPlan(commit, plan); err != nil {
+	if err := k.commitPlan(commit, planSyncTime(recorded, report)); err != nil {
 		return err
-	}
-	if len(plan) > 0 {
-		k.ownStepUS = 0
 	}
 	k.view(func(s *state.Reader) { k.sinceUS = s.TimeUS() })
 	return nil

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -29,54 +30,64 @@ type wallOffset struct{ low, high int64 }
 
 // clockReadings holds the responses of the voters to one request for their clocks.
 type clockReadings struct {
-	voters  int
-	offsets []wallOffset
+	voters  []string
+	offsets map[string]wallOffset // of the voters that have responded
 	// wasServed is set if some voter knows that a leader has served lately.
 	wasServed bool
 }
 
-// clockReport is the time of the voters, as the leader takes it from clockReadings.
+// clockReport is the date of the voters, as the leader takes it from clockReadings.
 type clockReport struct {
-	wallOffset
+	clockReadings
+	wallOffset       // the range in which the majority's date lies
 	several     bool // more than one clock has agreed, now or for the recorded offset
 	disagree    bool // no majority agrees within clocksAgreeWithin
 	areFarApart bool // the cell was down, and no majority agrees even within wire.TimeJumpMax
-	wasServed   bool // as in clockReadings
 	isTrusted   bool // no jump needs an operator
 	entryTimeUS uint64
-	// ownStepUS is how far the leader's own clock has stepped ahead since its election, or since it last recorded an offset.
-	ownStepUS int64
 }
 
-func (c clockReadings) quorum() int     { return c.voters/2 + 1 }
-func (c clockReadings) hasQuorum() bool { return len(c.offsets) >= c.quorum() }
+func (c clockReadings) quorum() int      { return len(c.voters)/2 + 1 }
+func (c clockReadings) hasQuorum() bool  { return len(c.offsets) >= c.quorum() }
+func (c clockReadings) isComplete() bool { return len(c.offsets) == len(c.voters) }
+
+// slowestFirst returns the offsets in the order of their lower bounds.
+func (c clockReadings) slowestFirst() []wallOffset {
+	return slices.SortedFunc(maps.Values(c.offsets), func(a, b wallOffset) int { return cmp.Compare(a.low, b.low) })
+}
 
 // needsLateVoter reports whether the clocks disagree after an outage, and some voter has not responded.
 func (c clockReadings) needsLateVoter() bool {
-	_, agree := findAgreement(c.offsets, c.quorum(), clocksAgreeWithin)
-	return c.hasQuorum() && !agree && !c.wasServed && len(c.offsets) < c.voters
+	_, agree := c.findAgreement(clocksAgreeWithin)
+	return c.hasQuorum() && !agree && !c.wasServed && !c.isComplete()
 }
 
-// report returns the time on which a majority agrees. If there is none, it returns the shortest gap that a majority
-// reports. It returns false if the cluster has no date yet, the clocks differ by over a day, and some voter has not
-// responded. The readings must have a quorum.
+// report returns the date on which a majority agrees. If there is none, it returns the range in which the median lies,
+// whatever the silent voters' clocks show. It returns false if the cluster has no date yet, the clocks differ by over a day,
+// and some voter has not responded. The readings must have a quorum.
 func (c clockReadings) report(recorded *wire.WallClock) (clockReport, bool) {
-	if agreed, ok := findAgreement(c.offsets, c.quorum(), clocksAgreeWithin); ok {
-		return clockReport{wallOffset: agreed, several: c.voters > 1, wasServed: c.wasServed}, true
+	if agreed, ok := c.findAgreement(clocksAgreeWithin); ok {
+		return clockReport{clockReadings: c, wallOffset: agreed, several: len(c.voters) > 1}, true
 	}
-	_, shareDate := findAgreement(c.offsets, c.quorum(), wire.TimeJumpMax)
-	if recorded == nil && !shareDate && len(c.offsets) < c.voters {
+	_, shareDate := c.findAgreement(wire.TimeJumpMax)
+	if recorded == nil && !shareDate && !c.isComplete() {
 		return clockReport{}, false
 	}
-	report := clockReport{several: recorded.GetSeveral(), disagree: true, areFarApart: !shareDate && !c.wasServed, wasServed: c.wasServed}
-	fastestFirst := slices.SortedFunc(slices.Values(c.offsets), func(a, b wallOffset) int { return cmp.Compare(b.low, a.low) })
-	chosen := fastestFirst[c.quorum()-1]
+	report := clockReport{clockReadings: c, several: recorded.GetSeveral(), disagree: true, areFarApart: !shareDate && !c.wasServed}
+	offsets := c.slowestFirst()
+	report.wallOffset = wallOffset{offsets[len(offsets)-c.quorum()].low, offsets[c.quorum()-1].high}
 	if report.areFarApart { // the operator is offered the median or, of two dates, the later: more clocks stop than run ahead
-		chosen = fastestFirst[(len(fastestFirst)-1)/2]
+		report.wallOffset = offsets[len(offsets)/2]
 	}
-	offset := max(chosen.low, recorded.GetOffsetUs()-wallSlack.Microseconds())
-	report.wallOffset = wallOffset{offset, offset}
 	return report, true
+}
+
+// dateUS returns the offset to record in place of formerUS. Clocks that disagree change it as little as they can.
+func (r clockReport) dateUS(formerUS int64) int64 {
+	if r.disagree {
+		return min(max(formerUS, r.low+wallSlack.Microseconds()), r.high+wallSlack.Microseconds())
+	}
+	return r.high + wallSlack.Microseconds()
 }
 
 // CheckOwnClock fails unless this node's wall clock shows, within the tolerance, the time of a majority of the voters, and
@@ -122,17 +133,22 @@ func (k *timeKeeper) wasServed() bool {
 	return env.BootTime(k.clock) < k.servedUntil
 }
 
-// readClocks reads the wall clocks of the voters in parallel, until a majority agrees within clocksAgreeWithin or the timeout
-// has passed. serves says that this leader accepts proposals.
+// readClocks reads the wall clocks of the voters in parallel, until all have responded or the timeout has passed. serves says
+// that this leader accepts proposals. If it does not, a majority that agrees on about the recorded offset is enough.
 func (k *timeKeeper) readClocks(r *group.Term, timeout time.Duration, serves bool) clockReadings {
 	var voters []string
-	k.view(func(s *state.Reader) { _, voters = s.Voters() })
+	var recorded *wire.WallClock
+	k.view(func(s *state.Reader) {
+		_, voters = s.Voters()
+		recorded = s.WallClock()
+	})
 	ctx, cancel := context.WithCancel(r.Context())
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	defer cancel()
 	defer k.clock.AfterFunc(timeout, cancel).Stop()
 	type response struct {
+		voter     string
 		offset    wallOffset
 		wasServed bool
 		err       error
@@ -143,16 +159,18 @@ func (k *timeKeeper) readClocks(r *group.Term, timeout time.Duration, serves boo
 			sent := int64(r.LogTimeUS(k.clock))
 			resp, err := k.requestClock(ctx, id, &wire.WallClockReq{Serves: serves})
 			offset := wallOffset{low: resp.GetUnixUs() - int64(r.LogTimeUS(k.clock)), high: resp.GetUnixUs() - sent}
-			responses <- response{offset, resp.GetWasServed(), err}
+			responses <- response{id, offset, resp.GetWasServed(), err}
 		})
 	}
-	readings := clockReadings{voters: len(voters), wasServed: serves}
+	readings := clockReadings{voters: voters, offsets: map[string]wallOffset{}, wasServed: serves}
 	for range voters {
 		if resp := <-responses; resp.err == nil {
-			readings.offsets = append(readings.offsets, resp.offset)
+			readings.offsets[resp.voter] = resp.offset
 			readings.wasServed = readings.wasServed || resp.wasServed
 		}
-		if _, agree := findAgreement(readings.offsets, readings.quorum(), clocksAgreeWithin); agree {
+		agreed, agree := readings.findAgreement(clocksAgreeWithin)
+		showsNoGap := recorded == nil || isWithin(agreed.low, recorded.GetOffsetUs(), sameStepWithin)
+		if !serves && agree && showsNoGap {
 			break
 		}
 	}
@@ -166,14 +184,13 @@ func (k *timeKeeper) requestClock(ctx context.Context, voter string, req *wire.W
 	return group.CallMovedServer(ctx, k.group, voter, methodWallClock, req)
 }
 
-// findAgreement looks for clocks that show about the same time: at least quorum elements of offsets that fit into a
-// range of the given width. It returns the range that covers those elements, or false if there are none.
-func findAgreement(offsets []wallOffset, quorum int, width time.Duration) (wallOffset, bool) {
-	for _, first := range offsets {
-		within := slices.DeleteFunc(slices.Clone(offsets), func(o wallOffset) bool {
-			return o.low < first.low || o.high > first.low+width.Microseconds()
-		})
-		if len(within) < quorum {
+// findAgreement looks for a majority of clocks whose offsets fit into a range of the given width. It returns the range that
+// covers those offsets, or false if there is none.
+func (c clockReadings) findAgreement(width time.Duration) (wallOffset, bool) {
+	offsets := c.slowestFirst()
+	for i, first := range offsets {
+		within := slices.DeleteFunc(slices.Clone(offsets[i:]), func(o wallOffset) bool { return o.high > first.low+width.Microseconds() })
+		if len(within) < c.quorum() {
 			continue
 		}
 		for _, o := range within {

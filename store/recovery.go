@@ -97,7 +97,7 @@ func (s *Store) RecoverAsNewCluster(b Recovery) error {
 		row.VoterConfig, row.Voters, row.AssignAfterUs = b.Index, []string{b.Voter}, state.SaturatingAdd(tx.TimeUS(), leaseWaitUS)
 		if clock := row.WallClock; clock != nil {
 			clock.PendingUs, clock.PendingSinceUs = 0, 0
-			clock.Wait, clock.Steps = 0, nil
+			clock.Wait, clock.Clocks = 0, nil
 			clock.ConfirmedUs = uint64(max(b.WallUS-int64(tx.EntryTimeUS())-clock.OffsetUs, 0))
 		}
 		if b.PredatesLockOut && slices.ContainsFunc(row.Access.GetRules(), func(r *wire.AccessRule) bool { return r.GetMaker() != "" }) {

@@ -38,7 +38,7 @@ func applySyncTime(tx *state.Tx, c *wire.SyncTime, res *wire.Result) {
 		res.Code = wire.Code_CHANGE_MISMATCH
 	case old == nil:
 		tx.UpdateCluster(func(row *wire.ClusterRow) {
-			row.WallClock = &wire.WallClock{OffsetUs: c.GetOffsetUs(), Several: c.GetSeveral()}
+			row.WallClock = &wire.WallClock{OffsetUs: c.GetOffsetUs(), Several: c.GetSeveral(), Clocks: proto.CloneOf(c).GetClocks()}
 		})
 		reconcileArchiveClock(tx, clockReport{sinceUS: tx.EntryTimeUS()})
 	default:
@@ -92,7 +92,10 @@ func syncClock(clock *wire.WallClock, c *wire.SyncTime, nowUS uint64) (jumpUS ui
 	}
 	clock.OffsetUs, clock.Several = c.GetOffsetUs(), c.GetSeveral()
 	clock.PendingUs, clock.PendingSinceUs, clock.ConfirmedUs = 0, 0, 0
-	clock.Wait, clock.Steps = 0, cmp.Or(proto.CloneOf(c.GetSteps()), clock.Steps)
+	clock.Wait = 0
+	if len(c.GetClocks()) > 0 {
+		clock.Clocks = proto.CloneOf(c).GetClocks()
+	}
 	if !outage || c.GetDecision() == wire.JumpDecision_JUMP_DECISION_ADJUST {
 		return 0
 	}

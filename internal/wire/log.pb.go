@@ -9677,7 +9677,7 @@ type SyncTime struct {
 	Decision      JumpDecision           `protobuf:"varint,5,opt,name=decision,proto3,enum=baton.wire.v1.JumpDecision" json:"decision,omitempty"`
 	AtElection    bool                   `protobuf:"varint,6,opt,name=at_election,json=atElection,proto3" json:"at_election,omitempty"` // a new leader reports this before it accepts commands
 	Wait          JumpWait               `protobuf:"varint,750,opt,name=wait,proto3,enum=baton.wire.v1.JumpWait" json:"wait,omitempty"`
-	Steps         *ClockSteps            `protobuf:"bytes,751,opt,name=steps,proto3" json:"steps,omitempty"` // if set, replaces WallClock.steps
+	Clocks        []*VoterClock          `protobuf:"bytes,751,rep,name=clocks,proto3" json:"clocks,omitempty"` // if there are any, they replace WallClock.clocks
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -9756,36 +9756,38 @@ func (x *SyncTime) GetWait() JumpWait {
 	return JumpWait_JUMP_WAIT_UNSPECIFIED
 }
 
-func (x *SyncTime) GetSteps() *ClockSteps {
+func (x *SyncTime) GetClocks() []*VoterClock {
 	if x != nil {
-		return x.Steps
+		return x.Clocks
 	}
 	return nil
 }
 
-// ClockSteps is what the leaders remember of the voters' clocks, to recognize a step that undoes another.
-type ClockSteps struct {
+// VoterClock is what the leaders remember of one voter's wall clock.
+type VoterClock struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Back          []*StepBack            `protobuf:"bytes,1,rep,name=back,proto3" json:"back,omitempty"`                                     // those that are not undone, oldest first
-	LastAheadUs   int64                  `protobuf:"varint,2,opt,name=last_ahead_us,json=lastAheadUs,proto3" json:"last_ahead_us,omitempty"` // the length of the last step ahead, or outage
+	Node          string                 `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
+	OffsetUs      int64                  `protobuf:"varint,2,opt,name=offset_us,json=offsetUs,proto3" json:"offset_us,omitempty"`                  // its Unix time minus the time of entries, without a gap that only this clock shows
+	BehindUs      int64                  `protobuf:"varint,3,opt,name=behind_us,json=behindUs,proto3" json:"behind_us,omitempty"`                  // the length of its step back that is not undone
+	RecentUntilUs uint64                 `protobuf:"varint,4,opt,name=recent_until_us,json=recentUntilUs,proto3" json:"recent_until_us,omitempty"` // until this time of entries, a step of another length undoes it too
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *ClockSteps) Reset() {
-	*x = ClockSteps{}
+func (x *VoterClock) Reset() {
+	*x = VoterClock{}
 	mi := &file_wire_log_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *ClockSteps) String() string {
+func (x *VoterClock) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*ClockSteps) ProtoMessage() {}
+func (*VoterClock) ProtoMessage() {}
 
-func (x *ClockSteps) ProtoReflect() protoreflect.Message {
+func (x *VoterClock) ProtoReflect() protoreflect.Message {
 	mi := &file_wire_log_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
@@ -9797,62 +9799,28 @@ func (x *ClockSteps) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-func (x *ClockSteps) GetBack() []*StepBack {
+func (x *VoterClock) GetNode() string {
 	if x != nil {
-		return x.Back
+		return x.Node
 	}
-	return nil
+	return ""
 }
 
-func (x *ClockSteps) GetLastAheadUs() int64 {
+func (x *VoterClock) GetOffsetUs() int64 {
 	if x != nil {
-		return x.LastAheadUs
-	}
-	return 0
-}
-
-// StepBack is a step back of the voters' clocks.
-type StepBack struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	LengthUs      int64                  `protobuf:"varint,1,opt,name=length_us,json=lengthUs,proto3" json:"length_us,omitempty"`
-	RecentUntilUs uint64                 `protobuf:"varint,2,opt,name=recent_until_us,json=recentUntilUs,proto3" json:"recent_until_us,omitempty"` // until this time of entries, a longer gap undoes it too
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *StepBack) Reset() {
-	*x = StepBack{}
-	mi := &file_wire_log_proto_msgTypes[96]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *StepBack) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*StepBack) ProtoMessage() {}
-
-func (x *StepBack) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[96]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-func (x *StepBack) GetLengthUs() int64 {
-	if x != nil {
-		return x.LengthUs
+		return x.OffsetUs
 	}
 	return 0
 }
 
-func (x *StepBack) GetRecentUntilUs() uint64 {
+func (x *VoterClock) GetBehindUs() int64 {
+	if x != nil {
+		return x.BehindUs
+	}
+	return 0
+}
+
+func (x *VoterClock) GetRecentUntilUs() uint64 {
 	if x != nil {
 		return x.RecentUntilUs
 	}
@@ -9871,7 +9839,7 @@ type Pace struct {
 
 func (x *Pace) Reset() {
 	*x = Pace{}
-	mi := &file_wire_log_proto_msgTypes[97]
+	mi := &file_wire_log_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9883,7 +9851,7 @@ func (x *Pace) String() string {
 func (*Pace) ProtoMessage() {}
 
 func (x *Pace) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[97]
+	mi := &file_wire_log_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9928,7 +9896,7 @@ type PlannedMove struct {
 
 func (x *PlannedMove) Reset() {
 	*x = PlannedMove{}
-	mi := &file_wire_log_proto_msgTypes[98]
+	mi := &file_wire_log_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9940,7 +9908,7 @@ func (x *PlannedMove) String() string {
 func (*PlannedMove) ProtoMessage() {}
 
 func (x *PlannedMove) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[98]
+	mi := &file_wire_log_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9995,7 +9963,7 @@ type StartJob struct {
 
 func (x *StartJob) Reset() {
 	*x = StartJob{}
-	mi := &file_wire_log_proto_msgTypes[99]
+	mi := &file_wire_log_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10007,7 +9975,7 @@ func (x *StartJob) String() string {
 func (*StartJob) ProtoMessage() {}
 
 func (x *StartJob) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[99]
+	mi := &file_wire_log_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10116,7 +10084,7 @@ type UpdateJob struct {
 
 func (x *UpdateJob) Reset() {
 	*x = UpdateJob{}
-	mi := &file_wire_log_proto_msgTypes[100]
+	mi := &file_wire_log_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10128,7 +10096,7 @@ func (x *UpdateJob) String() string {
 func (*UpdateJob) ProtoMessage() {}
 
 func (x *UpdateJob) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[100]
+	mi := &file_wire_log_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10190,7 +10158,7 @@ type EndJob struct {
 
 func (x *EndJob) Reset() {
 	*x = EndJob{}
-	mi := &file_wire_log_proto_msgTypes[101]
+	mi := &file_wire_log_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10202,7 +10170,7 @@ func (x *EndJob) String() string {
 func (*EndJob) ProtoMessage() {}
 
 func (x *EndJob) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[101]
+	mi := &file_wire_log_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10270,7 +10238,7 @@ type RotateKeys struct {
 
 func (x *RotateKeys) Reset() {
 	*x = RotateKeys{}
-	mi := &file_wire_log_proto_msgTypes[102]
+	mi := &file_wire_log_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10282,7 +10250,7 @@ func (x *RotateKeys) String() string {
 func (*RotateKeys) ProtoMessage() {}
 
 func (x *RotateKeys) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[102]
+	mi := &file_wire_log_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10346,7 +10314,7 @@ type MakeJoinToken struct {
 
 func (x *MakeJoinToken) Reset() {
 	*x = MakeJoinToken{}
-	mi := &file_wire_log_proto_msgTypes[103]
+	mi := &file_wire_log_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10358,7 +10326,7 @@ func (x *MakeJoinToken) String() string {
 func (*MakeJoinToken) ProtoMessage() {}
 
 func (x *MakeJoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[103]
+	mi := &file_wire_log_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10433,7 +10401,7 @@ type UseJoinToken struct {
 
 func (x *UseJoinToken) Reset() {
 	*x = UseJoinToken{}
-	mi := &file_wire_log_proto_msgTypes[104]
+	mi := &file_wire_log_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10445,7 +10413,7 @@ func (x *UseJoinToken) String() string {
 func (*UseJoinToken) ProtoMessage() {}
 
 func (x *UseJoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[104]
+	mi := &file_wire_log_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10495,7 +10463,7 @@ type RevokeJoinToken struct {
 
 func (x *RevokeJoinToken) Reset() {
 	*x = RevokeJoinToken{}
-	mi := &file_wire_log_proto_msgTypes[105]
+	mi := &file_wire_log_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10507,7 +10475,7 @@ func (x *RevokeJoinToken) String() string {
 func (*RevokeJoinToken) ProtoMessage() {}
 
 func (x *RevokeJoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[105]
+	mi := &file_wire_log_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10549,7 +10517,7 @@ type KeyWrite struct {
 
 func (x *KeyWrite) Reset() {
 	*x = KeyWrite{}
-	mi := &file_wire_log_proto_msgTypes[106]
+	mi := &file_wire_log_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10561,7 +10529,7 @@ func (x *KeyWrite) String() string {
 func (*KeyWrite) ProtoMessage() {}
 
 func (x *KeyWrite) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[106]
+	mi := &file_wire_log_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10658,7 +10626,7 @@ type KeyOp struct {
 
 func (x *KeyOp) Reset() {
 	*x = KeyOp{}
-	mi := &file_wire_log_proto_msgTypes[107]
+	mi := &file_wire_log_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10670,7 +10638,7 @@ func (x *KeyOp) String() string {
 func (*KeyOp) ProtoMessage() {}
 
 func (x *KeyOp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[107]
+	mi := &file_wire_log_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10762,7 +10730,7 @@ type KeyReply struct {
 
 func (x *KeyReply) Reset() {
 	*x = KeyReply{}
-	mi := &file_wire_log_proto_msgTypes[108]
+	mi := &file_wire_log_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10774,7 +10742,7 @@ func (x *KeyReply) String() string {
 func (*KeyReply) ProtoMessage() {}
 
 func (x *KeyReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[108]
+	mi := &file_wire_log_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10833,7 +10801,7 @@ type KeyAnswer struct {
 
 func (x *KeyAnswer) Reset() {
 	*x = KeyAnswer{}
-	mi := &file_wire_log_proto_msgTypes[109]
+	mi := &file_wire_log_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10845,7 +10813,7 @@ func (x *KeyAnswer) String() string {
 func (*KeyAnswer) ProtoMessage() {}
 
 func (x *KeyAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[109]
+	mi := &file_wire_log_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10905,7 +10873,7 @@ type KeyRow struct {
 
 func (x *KeyRow) Reset() {
 	*x = KeyRow{}
-	mi := &file_wire_log_proto_msgTypes[110]
+	mi := &file_wire_log_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10917,7 +10885,7 @@ func (x *KeyRow) String() string {
 func (*KeyRow) ProtoMessage() {}
 
 func (x *KeyRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[110]
+	mi := &file_wire_log_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11017,7 +10985,7 @@ type KeyHistory struct {
 
 func (x *KeyHistory) Reset() {
 	*x = KeyHistory{}
-	mi := &file_wire_log_proto_msgTypes[111]
+	mi := &file_wire_log_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11029,7 +10997,7 @@ func (x *KeyHistory) String() string {
 func (*KeyHistory) ProtoMessage() {}
 
 func (x *KeyHistory) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[111]
+	mi := &file_wire_log_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11071,7 +11039,7 @@ type KeyRemoval struct {
 
 func (x *KeyRemoval) Reset() {
 	*x = KeyRemoval{}
-	mi := &file_wire_log_proto_msgTypes[112]
+	mi := &file_wire_log_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11083,7 +11051,7 @@ func (x *KeyRemoval) String() string {
 func (*KeyRemoval) ProtoMessage() {}
 
 func (x *KeyRemoval) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[112]
+	mi := &file_wire_log_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11122,7 +11090,7 @@ type KeyWriter struct {
 
 func (x *KeyWriter) Reset() {
 	*x = KeyWriter{}
-	mi := &file_wire_log_proto_msgTypes[113]
+	mi := &file_wire_log_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11134,7 +11102,7 @@ func (x *KeyWriter) String() string {
 func (*KeyWriter) ProtoMessage() {}
 
 func (x *KeyWriter) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[113]
+	mi := &file_wire_log_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11190,7 +11158,7 @@ type KeyAnswered struct {
 
 func (x *KeyAnswered) Reset() {
 	*x = KeyAnswered{}
-	mi := &file_wire_log_proto_msgTypes[114]
+	mi := &file_wire_log_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11202,7 +11170,7 @@ func (x *KeyAnswered) String() string {
 func (*KeyAnswered) ProtoMessage() {}
 
 func (x *KeyAnswered) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[114]
+	mi := &file_wire_log_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11248,7 +11216,7 @@ type SetLimits struct {
 
 func (x *SetLimits) Reset() {
 	*x = SetLimits{}
-	mi := &file_wire_log_proto_msgTypes[115]
+	mi := &file_wire_log_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11260,7 +11228,7 @@ func (x *SetLimits) String() string {
 func (*SetLimits) ProtoMessage() {}
 
 func (x *SetLimits) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[115]
+	mi := &file_wire_log_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11358,7 +11326,7 @@ type AccessRules struct {
 
 func (x *AccessRules) Reset() {
 	*x = AccessRules{}
-	mi := &file_wire_log_proto_msgTypes[116]
+	mi := &file_wire_log_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11370,7 +11338,7 @@ func (x *AccessRules) String() string {
 func (*AccessRules) ProtoMessage() {}
 
 func (x *AccessRules) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[116]
+	mi := &file_wire_log_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11400,7 +11368,7 @@ type AccessRule struct {
 
 func (x *AccessRule) Reset() {
 	*x = AccessRule{}
-	mi := &file_wire_log_proto_msgTypes[117]
+	mi := &file_wire_log_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11412,7 +11380,7 @@ func (x *AccessRule) String() string {
 func (*AccessRule) ProtoMessage() {}
 
 func (x *AccessRule) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[117]
+	mi := &file_wire_log_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11461,7 +11429,7 @@ type Tuning struct {
 
 func (x *Tuning) Reset() {
 	*x = Tuning{}
-	mi := &file_wire_log_proto_msgTypes[118]
+	mi := &file_wire_log_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11473,7 +11441,7 @@ func (x *Tuning) String() string {
 func (*Tuning) ProtoMessage() {}
 
 func (x *Tuning) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[118]
+	mi := &file_wire_log_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11544,7 +11512,7 @@ type Quota struct {
 
 func (x *Quota) Reset() {
 	*x = Quota{}
-	mi := &file_wire_log_proto_msgTypes[119]
+	mi := &file_wire_log_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11556,7 +11524,7 @@ func (x *Quota) String() string {
 func (*Quota) ProtoMessage() {}
 
 func (x *Quota) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[119]
+	mi := &file_wire_log_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11595,7 +11563,7 @@ type KeyQuota struct {
 
 func (x *KeyQuota) Reset() {
 	*x = KeyQuota{}
-	mi := &file_wire_log_proto_msgTypes[120]
+	mi := &file_wire_log_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11607,7 +11575,7 @@ func (x *KeyQuota) String() string {
 func (*KeyQuota) ProtoMessage() {}
 
 func (x *KeyQuota) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[120]
+	mi := &file_wire_log_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11653,7 +11621,7 @@ type NoteAct struct {
 
 func (x *NoteAct) Reset() {
 	*x = NoteAct{}
-	mi := &file_wire_log_proto_msgTypes[121]
+	mi := &file_wire_log_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11665,7 +11633,7 @@ func (x *NoteAct) String() string {
 func (*NoteAct) ProtoMessage() {}
 
 func (x *NoteAct) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[121]
+	mi := &file_wire_log_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11722,7 +11690,7 @@ type Revoke struct {
 
 func (x *Revoke) Reset() {
 	*x = Revoke{}
-	mi := &file_wire_log_proto_msgTypes[122]
+	mi := &file_wire_log_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11734,7 +11702,7 @@ func (x *Revoke) String() string {
 func (*Revoke) ProtoMessage() {}
 
 func (x *Revoke) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[122]
+	mi := &file_wire_log_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11807,7 +11775,7 @@ type APIToken struct {
 
 func (x *APIToken) Reset() {
 	*x = APIToken{}
-	mi := &file_wire_log_proto_msgTypes[123]
+	mi := &file_wire_log_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11819,7 +11787,7 @@ func (x *APIToken) String() string {
 func (*APIToken) ProtoMessage() {}
 
 func (x *APIToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[123]
+	mi := &file_wire_log_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11920,7 +11888,7 @@ type CreateAPIToken struct {
 
 func (x *CreateAPIToken) Reset() {
 	*x = CreateAPIToken{}
-	mi := &file_wire_log_proto_msgTypes[124]
+	mi := &file_wire_log_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11932,7 +11900,7 @@ func (x *CreateAPIToken) String() string {
 func (*CreateAPIToken) ProtoMessage() {}
 
 func (x *CreateAPIToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[124]
+	mi := &file_wire_log_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11976,7 +11944,7 @@ type Maker struct {
 
 func (x *Maker) Reset() {
 	*x = Maker{}
-	mi := &file_wire_log_proto_msgTypes[125]
+	mi := &file_wire_log_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11988,7 +11956,7 @@ func (x *Maker) String() string {
 func (*Maker) ProtoMessage() {}
 
 func (x *Maker) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[125]
+	mi := &file_wire_log_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12025,7 +11993,7 @@ type Trust struct {
 
 func (x *Trust) Reset() {
 	*x = Trust{}
-	mi := &file_wire_log_proto_msgTypes[126]
+	mi := &file_wire_log_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12037,7 +12005,7 @@ func (x *Trust) String() string {
 func (*Trust) ProtoMessage() {}
 
 func (x *Trust) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[126]
+	mi := &file_wire_log_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12094,7 +12062,7 @@ type Credential struct {
 
 func (x *Credential) Reset() {
 	*x = Credential{}
-	mi := &file_wire_log_proto_msgTypes[127]
+	mi := &file_wire_log_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12106,7 +12074,7 @@ func (x *Credential) String() string {
 func (*Credential) ProtoMessage() {}
 
 func (x *Credential) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[127]
+	mi := &file_wire_log_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12228,7 +12196,7 @@ type Succession struct {
 
 func (x *Succession) Reset() {
 	*x = Succession{}
-	mi := &file_wire_log_proto_msgTypes[128]
+	mi := &file_wire_log_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12240,7 +12208,7 @@ func (x *Succession) String() string {
 func (*Succession) ProtoMessage() {}
 
 func (x *Succession) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[128]
+	mi := &file_wire_log_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12290,7 +12258,7 @@ type SealedKeys struct {
 
 func (x *SealedKeys) Reset() {
 	*x = SealedKeys{}
-	mi := &file_wire_log_proto_msgTypes[129]
+	mi := &file_wire_log_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12302,7 +12270,7 @@ func (x *SealedKeys) String() string {
 func (*SealedKeys) ProtoMessage() {}
 
 func (x *SealedKeys) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[129]
+	mi := &file_wire_log_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12350,7 +12318,7 @@ type BackupPolicy struct {
 
 func (x *BackupPolicy) Reset() {
 	*x = BackupPolicy{}
-	mi := &file_wire_log_proto_msgTypes[130]
+	mi := &file_wire_log_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12362,7 +12330,7 @@ func (x *BackupPolicy) String() string {
 func (*BackupPolicy) ProtoMessage() {}
 
 func (x *BackupPolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[130]
+	mi := &file_wire_log_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12476,7 +12444,7 @@ type BackupMakers struct {
 
 func (x *BackupMakers) Reset() {
 	*x = BackupMakers{}
-	mi := &file_wire_log_proto_msgTypes[131]
+	mi := &file_wire_log_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12488,7 +12456,7 @@ func (x *BackupMakers) String() string {
 func (*BackupMakers) ProtoMessage() {}
 
 func (x *BackupMakers) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[131]
+	mi := &file_wire_log_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12531,7 +12499,7 @@ type BackupPause struct {
 
 func (x *BackupPause) Reset() {
 	*x = BackupPause{}
-	mi := &file_wire_log_proto_msgTypes[132]
+	mi := &file_wire_log_proto_msgTypes[131]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12543,7 +12511,7 @@ func (x *BackupPause) String() string {
 func (*BackupPause) ProtoMessage() {}
 
 func (x *BackupPause) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[132]
+	mi := &file_wire_log_proto_msgTypes[131]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12581,7 +12549,7 @@ type SetBackupPolicy struct {
 
 func (x *SetBackupPolicy) Reset() {
 	*x = SetBackupPolicy{}
-	mi := &file_wire_log_proto_msgTypes[133]
+	mi := &file_wire_log_proto_msgTypes[132]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12593,7 +12561,7 @@ func (x *SetBackupPolicy) String() string {
 func (*SetBackupPolicy) ProtoMessage() {}
 
 func (x *SetBackupPolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[133]
+	mi := &file_wire_log_proto_msgTypes[132]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12648,7 +12616,7 @@ type ArchiveProgress struct {
 
 func (x *ArchiveProgress) Reset() {
 	*x = ArchiveProgress{}
-	mi := &file_wire_log_proto_msgTypes[134]
+	mi := &file_wire_log_proto_msgTypes[133]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12660,7 +12628,7 @@ func (x *ArchiveProgress) String() string {
 func (*ArchiveProgress) ProtoMessage() {}
 
 func (x *ArchiveProgress) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[134]
+	mi := &file_wire_log_proto_msgTypes[133]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12800,7 +12768,7 @@ type ArchiveManifest struct {
 
 func (x *ArchiveManifest) Reset() {
 	*x = ArchiveManifest{}
-	mi := &file_wire_log_proto_msgTypes[135]
+	mi := &file_wire_log_proto_msgTypes[134]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12812,7 +12780,7 @@ func (x *ArchiveManifest) String() string {
 func (*ArchiveManifest) ProtoMessage() {}
 
 func (x *ArchiveManifest) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[135]
+	mi := &file_wire_log_proto_msgTypes[134]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12892,7 +12860,7 @@ type ArchiveSpan struct {
 
 func (x *ArchiveSpan) Reset() {
 	*x = ArchiveSpan{}
-	mi := &file_wire_log_proto_msgTypes[136]
+	mi := &file_wire_log_proto_msgTypes[135]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12904,7 +12872,7 @@ func (x *ArchiveSpan) String() string {
 func (*ArchiveSpan) ProtoMessage() {}
 
 func (x *ArchiveSpan) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[136]
+	mi := &file_wire_log_proto_msgTypes[135]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12958,7 +12926,7 @@ type ArchiveClock struct {
 
 func (x *ArchiveClock) Reset() {
 	*x = ArchiveClock{}
-	mi := &file_wire_log_proto_msgTypes[137]
+	mi := &file_wire_log_proto_msgTypes[136]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12970,7 +12938,7 @@ func (x *ArchiveClock) String() string {
 func (*ArchiveClock) ProtoMessage() {}
 
 func (x *ArchiveClock) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[137]
+	mi := &file_wire_log_proto_msgTypes[136]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13028,7 +12996,7 @@ type TimeDoubt struct {
 
 func (x *TimeDoubt) Reset() {
 	*x = TimeDoubt{}
-	mi := &file_wire_log_proto_msgTypes[138]
+	mi := &file_wire_log_proto_msgTypes[137]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13040,7 +13008,7 @@ func (x *TimeDoubt) String() string {
 func (*TimeDoubt) ProtoMessage() {}
 
 func (x *TimeDoubt) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[138]
+	mi := &file_wire_log_proto_msgTypes[137]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13087,7 +13055,7 @@ type ArchiveInspection struct {
 
 func (x *ArchiveInspection) Reset() {
 	*x = ArchiveInspection{}
-	mi := &file_wire_log_proto_msgTypes[139]
+	mi := &file_wire_log_proto_msgTypes[138]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13099,7 +13067,7 @@ func (x *ArchiveInspection) String() string {
 func (*ArchiveInspection) ProtoMessage() {}
 
 func (x *ArchiveInspection) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[139]
+	mi := &file_wire_log_proto_msgTypes[138]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13175,7 +13143,7 @@ type NoteArchive struct {
 
 func (x *NoteArchive) Reset() {
 	*x = NoteArchive{}
-	mi := &file_wire_log_proto_msgTypes[140]
+	mi := &file_wire_log_proto_msgTypes[139]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13187,7 +13155,7 @@ func (x *NoteArchive) String() string {
 func (*NoteArchive) ProtoMessage() {}
 
 func (x *NoteArchive) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[140]
+	mi := &file_wire_log_proto_msgTypes[139]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13379,7 +13347,7 @@ type ArchivedFile struct {
 
 func (x *ArchivedFile) Reset() {
 	*x = ArchivedFile{}
-	mi := &file_wire_log_proto_msgTypes[141]
+	mi := &file_wire_log_proto_msgTypes[140]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13391,7 +13359,7 @@ func (x *ArchivedFile) String() string {
 func (*ArchivedFile) ProtoMessage() {}
 
 func (x *ArchivedFile) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[141]
+	mi := &file_wire_log_proto_msgTypes[140]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13452,7 +13420,7 @@ type SegmentRecord struct {
 
 func (x *SegmentRecord) Reset() {
 	*x = SegmentRecord{}
-	mi := &file_wire_log_proto_msgTypes[142]
+	mi := &file_wire_log_proto_msgTypes[141]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13464,7 +13432,7 @@ func (x *SegmentRecord) String() string {
 func (*SegmentRecord) ProtoMessage() {}
 
 func (x *SegmentRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[142]
+	mi := &file_wire_log_proto_msgTypes[141]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13542,7 +13510,7 @@ type SegmentBegin struct {
 
 func (x *SegmentBegin) Reset() {
 	*x = SegmentBegin{}
-	mi := &file_wire_log_proto_msgTypes[143]
+	mi := &file_wire_log_proto_msgTypes[142]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13554,7 +13522,7 @@ func (x *SegmentBegin) String() string {
 func (*SegmentBegin) ProtoMessage() {}
 
 func (x *SegmentBegin) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[143]
+	mi := &file_wire_log_proto_msgTypes[142]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13598,7 +13566,7 @@ type SegmentEntry struct {
 
 func (x *SegmentEntry) Reset() {
 	*x = SegmentEntry{}
-	mi := &file_wire_log_proto_msgTypes[144]
+	mi := &file_wire_log_proto_msgTypes[143]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13610,7 +13578,7 @@ func (x *SegmentEntry) String() string {
 func (*SegmentEntry) ProtoMessage() {}
 
 func (x *SegmentEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[144]
+	mi := &file_wire_log_proto_msgTypes[143]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13654,7 +13622,7 @@ type SegmentEnd struct {
 
 func (x *SegmentEnd) Reset() {
 	*x = SegmentEnd{}
-	mi := &file_wire_log_proto_msgTypes[145]
+	mi := &file_wire_log_proto_msgTypes[144]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13666,7 +13634,7 @@ func (x *SegmentEnd) String() string {
 func (*SegmentEnd) ProtoMessage() {}
 
 func (x *SegmentEnd) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[145]
+	mi := &file_wire_log_proto_msgTypes[144]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13716,7 +13684,7 @@ type SetTrust struct {
 
 func (x *SetTrust) Reset() {
 	*x = SetTrust{}
-	mi := &file_wire_log_proto_msgTypes[146]
+	mi := &file_wire_log_proto_msgTypes[145]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13728,7 +13696,7 @@ func (x *SetTrust) String() string {
 func (*SetTrust) ProtoMessage() {}
 
 func (x *SetTrust) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[146]
+	mi := &file_wire_log_proto_msgTypes[145]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13767,7 +13735,7 @@ type LockOut struct {
 
 func (x *LockOut) Reset() {
 	*x = LockOut{}
-	mi := &file_wire_log_proto_msgTypes[147]
+	mi := &file_wire_log_proto_msgTypes[146]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13779,7 +13747,7 @@ func (x *LockOut) String() string {
 func (*LockOut) ProtoMessage() {}
 
 func (x *LockOut) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[147]
+	mi := &file_wire_log_proto_msgTypes[146]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13828,7 +13796,7 @@ type RevokeAPIToken struct {
 
 func (x *RevokeAPIToken) Reset() {
 	*x = RevokeAPIToken{}
-	mi := &file_wire_log_proto_msgTypes[148]
+	mi := &file_wire_log_proto_msgTypes[147]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13840,7 +13808,7 @@ func (x *RevokeAPIToken) String() string {
 func (*RevokeAPIToken) ProtoMessage() {}
 
 func (x *RevokeAPIToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[148]
+	mi := &file_wire_log_proto_msgTypes[147]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13872,7 +13840,7 @@ type LiftRevocation struct {
 
 func (x *LiftRevocation) Reset() {
 	*x = LiftRevocation{}
-	mi := &file_wire_log_proto_msgTypes[149]
+	mi := &file_wire_log_proto_msgTypes[148]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13884,7 +13852,7 @@ func (x *LiftRevocation) String() string {
 func (*LiftRevocation) ProtoMessage() {}
 
 func (x *LiftRevocation) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[149]
+	mi := &file_wire_log_proto_msgTypes[148]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13931,7 +13899,7 @@ type ReplaceSecret struct {
 
 func (x *ReplaceSecret) Reset() {
 	*x = ReplaceSecret{}
-	mi := &file_wire_log_proto_msgTypes[150]
+	mi := &file_wire_log_proto_msgTypes[149]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13943,7 +13911,7 @@ func (x *ReplaceSecret) String() string {
 func (*ReplaceSecret) ProtoMessage() {}
 
 func (x *ReplaceSecret) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[150]
+	mi := &file_wire_log_proto_msgTypes[149]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13997,7 +13965,7 @@ type NoteRun struct {
 
 func (x *NoteRun) Reset() {
 	*x = NoteRun{}
-	mi := &file_wire_log_proto_msgTypes[151]
+	mi := &file_wire_log_proto_msgTypes[150]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14009,7 +13977,7 @@ func (x *NoteRun) String() string {
 func (*NoteRun) ProtoMessage() {}
 
 func (x *NoteRun) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[151]
+	mi := &file_wire_log_proto_msgTypes[150]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14065,7 +14033,7 @@ type Suspects struct {
 
 func (x *Suspects) Reset() {
 	*x = Suspects{}
-	mi := &file_wire_log_proto_msgTypes[152]
+	mi := &file_wire_log_proto_msgTypes[151]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14077,7 +14045,7 @@ func (x *Suspects) String() string {
 func (*Suspects) ProtoMessage() {}
 
 func (x *Suspects) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[152]
+	mi := &file_wire_log_proto_msgTypes[151]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14106,7 +14074,7 @@ type RaiseLevel struct {
 
 func (x *RaiseLevel) Reset() {
 	*x = RaiseLevel{}
-	mi := &file_wire_log_proto_msgTypes[153]
+	mi := &file_wire_log_proto_msgTypes[152]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14118,7 +14086,7 @@ func (x *RaiseLevel) String() string {
 func (*RaiseLevel) ProtoMessage() {}
 
 func (x *RaiseLevel) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[153]
+	mi := &file_wire_log_proto_msgTypes[152]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14166,7 +14134,7 @@ type ClusterRow struct {
 
 func (x *ClusterRow) Reset() {
 	*x = ClusterRow{}
-	mi := &file_wire_log_proto_msgTypes[154]
+	mi := &file_wire_log_proto_msgTypes[153]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14178,7 +14146,7 @@ func (x *ClusterRow) String() string {
 func (*ClusterRow) ProtoMessage() {}
 
 func (x *ClusterRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[154]
+	mi := &file_wire_log_proto_msgTypes[153]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14334,14 +14302,14 @@ type WallClock struct {
 	RestoredUs     uint64                 `protobuf:"varint,7,opt,name=restored_us,json=restoredUs,proto3" json:"restored_us,omitempty"`               // for the next jump; see TimeJump
 	ConfirmedUs    uint64                 `protobuf:"varint,8,opt,name=confirmed_us,json=confirmedUs,proto3" json:"confirmed_us,omitempty"`            // the part of the next jump that a restore or a recovery has confirmed
 	Wait           JumpWait               `protobuf:"varint,750,opt,name=wait,proto3,enum=baton.wire.v1.JumpWait" json:"wait,omitempty"`               // why the jump is pending
-	Steps          *ClockSteps            `protobuf:"bytes,751,opt,name=steps,proto3" json:"steps,omitempty"`
+	Clocks         []*VoterClock          `protobuf:"bytes,751,rep,name=clocks,proto3" json:"clocks,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
 
 func (x *WallClock) Reset() {
 	*x = WallClock{}
-	mi := &file_wire_log_proto_msgTypes[155]
+	mi := &file_wire_log_proto_msgTypes[154]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14353,7 +14321,7 @@ func (x *WallClock) String() string {
 func (*WallClock) ProtoMessage() {}
 
 func (x *WallClock) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[155]
+	mi := &file_wire_log_proto_msgTypes[154]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14427,9 +14395,9 @@ func (x *WallClock) GetWait() JumpWait {
 	return JumpWait_JUMP_WAIT_UNSPECIFIED
 }
 
-func (x *WallClock) GetSteps() *ClockSteps {
+func (x *WallClock) GetClocks() []*VoterClock {
 	if x != nil {
-		return x.Steps
+		return x.Clocks
 	}
 	return nil
 }
@@ -14450,7 +14418,7 @@ type TimeJump struct {
 
 func (x *TimeJump) Reset() {
 	*x = TimeJump{}
-	mi := &file_wire_log_proto_msgTypes[156]
+	mi := &file_wire_log_proto_msgTypes[155]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14462,7 +14430,7 @@ func (x *TimeJump) String() string {
 func (*TimeJump) ProtoMessage() {}
 
 func (x *TimeJump) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[156]
+	mi := &file_wire_log_proto_msgTypes[155]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14518,7 +14486,7 @@ type OperatorAct struct {
 
 func (x *OperatorAct) Reset() {
 	*x = OperatorAct{}
-	mi := &file_wire_log_proto_msgTypes[157]
+	mi := &file_wire_log_proto_msgTypes[156]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14530,7 +14498,7 @@ func (x *OperatorAct) String() string {
 func (*OperatorAct) ProtoMessage() {}
 
 func (x *OperatorAct) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[157]
+	mi := &file_wire_log_proto_msgTypes[156]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14609,7 +14577,7 @@ type JoinToken struct {
 
 func (x *JoinToken) Reset() {
 	*x = JoinToken{}
-	mi := &file_wire_log_proto_msgTypes[158]
+	mi := &file_wire_log_proto_msgTypes[157]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14621,7 +14589,7 @@ func (x *JoinToken) String() string {
 func (*JoinToken) ProtoMessage() {}
 
 func (x *JoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[158]
+	mi := &file_wire_log_proto_msgTypes[157]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14713,7 +14681,7 @@ type JoinTokenUse struct {
 
 func (x *JoinTokenUse) Reset() {
 	*x = JoinTokenUse{}
-	mi := &file_wire_log_proto_msgTypes[159]
+	mi := &file_wire_log_proto_msgTypes[158]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14725,7 +14693,7 @@ func (x *JoinTokenUse) String() string {
 func (*JoinTokenUse) ProtoMessage() {}
 
 func (x *JoinTokenUse) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[159]
+	mi := &file_wire_log_proto_msgTypes[158]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14768,7 +14736,7 @@ type KeyGeneration struct {
 
 func (x *KeyGeneration) Reset() {
 	*x = KeyGeneration{}
-	mi := &file_wire_log_proto_msgTypes[160]
+	mi := &file_wire_log_proto_msgTypes[159]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14780,7 +14748,7 @@ func (x *KeyGeneration) String() string {
 func (*KeyGeneration) ProtoMessage() {}
 
 func (x *KeyGeneration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[160]
+	mi := &file_wire_log_proto_msgTypes[159]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14878,7 +14846,7 @@ type WorkerRow struct {
 
 func (x *WorkerRow) Reset() {
 	*x = WorkerRow{}
-	mi := &file_wire_log_proto_msgTypes[161]
+	mi := &file_wire_log_proto_msgTypes[160]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14890,7 +14858,7 @@ func (x *WorkerRow) String() string {
 func (*WorkerRow) ProtoMessage() {}
 
 func (x *WorkerRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[161]
+	mi := &file_wire_log_proto_msgTypes[160]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15058,7 +15026,7 @@ type Attachment struct {
 
 func (x *Attachment) Reset() {
 	*x = Attachment{}
-	mi := &file_wire_log_proto_msgTypes[162]
+	mi := &file_wire_log_proto_msgTypes[161]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15070,7 +15038,7 @@ func (x *Attachment) String() string {
 func (*Attachment) ProtoMessage() {}
 
 func (x *Attachment) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[162]
+	mi := &file_wire_log_proto_msgTypes[161]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15105,7 +15073,7 @@ type CachedReply struct {
 
 func (x *CachedReply) Reset() {
 	*x = CachedReply{}
-	mi := &file_wire_log_proto_msgTypes[163]
+	mi := &file_wire_log_proto_msgTypes[162]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15117,7 +15085,7 @@ func (x *CachedReply) String() string {
 func (*CachedReply) ProtoMessage() {}
 
 func (x *CachedReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[163]
+	mi := &file_wire_log_proto_msgTypes[162]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15161,7 +15129,7 @@ type ClientWindow struct {
 
 func (x *ClientWindow) Reset() {
 	*x = ClientWindow{}
-	mi := &file_wire_log_proto_msgTypes[164]
+	mi := &file_wire_log_proto_msgTypes[163]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15173,7 +15141,7 @@ func (x *ClientWindow) String() string {
 func (*ClientWindow) ProtoMessage() {}
 
 func (x *ClientWindow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[164]
+	mi := &file_wire_log_proto_msgTypes[163]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15258,7 +15226,7 @@ type Push struct {
 
 func (x *Push) Reset() {
 	*x = Push{}
-	mi := &file_wire_log_proto_msgTypes[165]
+	mi := &file_wire_log_proto_msgTypes[164]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15270,7 +15238,7 @@ func (x *Push) String() string {
 func (*Push) ProtoMessage() {}
 
 func (x *Push) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[165]
+	mi := &file_wire_log_proto_msgTypes[164]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15320,7 +15288,7 @@ type OwnerChange struct {
 
 func (x *OwnerChange) Reset() {
 	*x = OwnerChange{}
-	mi := &file_wire_log_proto_msgTypes[166]
+	mi := &file_wire_log_proto_msgTypes[165]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15332,7 +15300,7 @@ func (x *OwnerChange) String() string {
 func (*OwnerChange) ProtoMessage() {}
 
 func (x *OwnerChange) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[166]
+	mi := &file_wire_log_proto_msgTypes[165]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15469,7 +15437,7 @@ type SessionRow struct {
 
 func (x *SessionRow) Reset() {
 	*x = SessionRow{}
-	mi := &file_wire_log_proto_msgTypes[167]
+	mi := &file_wire_log_proto_msgTypes[166]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15481,7 +15449,7 @@ func (x *SessionRow) String() string {
 func (*SessionRow) ProtoMessage() {}
 
 func (x *SessionRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[167]
+	mi := &file_wire_log_proto_msgTypes[166]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15824,7 +15792,7 @@ type Migration struct {
 
 func (x *Migration) Reset() {
 	*x = Migration{}
-	mi := &file_wire_log_proto_msgTypes[168]
+	mi := &file_wire_log_proto_msgTypes[167]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15836,7 +15804,7 @@ func (x *Migration) String() string {
 func (*Migration) ProtoMessage() {}
 
 func (x *Migration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[168]
+	mi := &file_wire_log_proto_msgTypes[167]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16034,7 +16002,7 @@ type Job struct {
 
 func (x *Job) Reset() {
 	*x = Job{}
-	mi := &file_wire_log_proto_msgTypes[169]
+	mi := &file_wire_log_proto_msgTypes[168]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16046,7 +16014,7 @@ func (x *Job) String() string {
 func (*Job) ProtoMessage() {}
 
 func (x *Job) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[169]
+	mi := &file_wire_log_proto_msgTypes[168]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16229,7 +16197,7 @@ type PauseBucket struct {
 
 func (x *PauseBucket) Reset() {
 	*x = PauseBucket{}
-	mi := &file_wire_log_proto_msgTypes[170]
+	mi := &file_wire_log_proto_msgTypes[169]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16241,7 +16209,7 @@ func (x *PauseBucket) String() string {
 func (*PauseBucket) ProtoMessage() {}
 
 func (x *PauseBucket) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[170]
+	mi := &file_wire_log_proto_msgTypes[169]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16279,7 +16247,7 @@ type Closed struct {
 
 func (x *Closed) Reset() {
 	*x = Closed{}
-	mi := &file_wire_log_proto_msgTypes[171]
+	mi := &file_wire_log_proto_msgTypes[170]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16291,7 +16259,7 @@ func (x *Closed) String() string {
 func (*Closed) ProtoMessage() {}
 
 func (x *Closed) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[171]
+	mi := &file_wire_log_proto_msgTypes[170]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16344,7 +16312,7 @@ type Revocation struct {
 
 func (x *Revocation) Reset() {
 	*x = Revocation{}
-	mi := &file_wire_log_proto_msgTypes[172]
+	mi := &file_wire_log_proto_msgTypes[171]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16356,7 +16324,7 @@ func (x *Revocation) String() string {
 func (*Revocation) ProtoMessage() {}
 
 func (x *Revocation) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[172]
+	mi := &file_wire_log_proto_msgTypes[171]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16413,7 +16381,7 @@ type Row struct {
 
 func (x *Row) Reset() {
 	*x = Row{}
-	mi := &file_wire_log_proto_msgTypes[173]
+	mi := &file_wire_log_proto_msgTypes[172]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16425,7 +16393,7 @@ func (x *Row) String() string {
 func (*Row) ProtoMessage() {}
 
 func (x *Row) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[173]
+	mi := &file_wire_log_proto_msgTypes[172]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16469,7 +16437,7 @@ type SnapshotRecord struct {
 
 func (x *SnapshotRecord) Reset() {
 	*x = SnapshotRecord{}
-	mi := &file_wire_log_proto_msgTypes[174]
+	mi := &file_wire_log_proto_msgTypes[173]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16481,7 +16449,7 @@ func (x *SnapshotRecord) String() string {
 func (*SnapshotRecord) ProtoMessage() {}
 
 func (x *SnapshotRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[174]
+	mi := &file_wire_log_proto_msgTypes[173]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16618,7 +16586,7 @@ type SnapshotBegin struct {
 
 func (x *SnapshotBegin) Reset() {
 	*x = SnapshotBegin{}
-	mi := &file_wire_log_proto_msgTypes[175]
+	mi := &file_wire_log_proto_msgTypes[174]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16630,7 +16598,7 @@ func (x *SnapshotBegin) String() string {
 func (*SnapshotBegin) ProtoMessage() {}
 
 func (x *SnapshotBegin) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[175]
+	mi := &file_wire_log_proto_msgTypes[174]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16660,7 +16628,7 @@ type SnapshotEnd struct {
 
 func (x *SnapshotEnd) Reset() {
 	*x = SnapshotEnd{}
-	mi := &file_wire_log_proto_msgTypes[176]
+	mi := &file_wire_log_proto_msgTypes[175]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16672,7 +16640,7 @@ func (x *SnapshotEnd) String() string {
 func (*SnapshotEnd) ProtoMessage() {}
 
 func (x *SnapshotEnd) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[176]
+	mi := &file_wire_log_proto_msgTypes[175]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16716,7 +16684,7 @@ type SlotRange struct {
 
 func (x *SlotRange) Reset() {
 	*x = SlotRange{}
-	mi := &file_wire_log_proto_msgTypes[177]
+	mi := &file_wire_log_proto_msgTypes[176]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16728,7 +16696,7 @@ func (x *SlotRange) String() string {
 func (*SlotRange) ProtoMessage() {}
 
 func (x *SlotRange) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[177]
+	mi := &file_wire_log_proto_msgTypes[176]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16774,7 +16742,7 @@ type Handoff struct {
 
 func (x *Handoff) Reset() {
 	*x = Handoff{}
-	mi := &file_wire_log_proto_msgTypes[178]
+	mi := &file_wire_log_proto_msgTypes[177]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16786,7 +16754,7 @@ func (x *Handoff) String() string {
 func (*Handoff) ProtoMessage() {}
 
 func (x *Handoff) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[178]
+	mi := &file_wire_log_proto_msgTypes[177]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16844,7 +16812,7 @@ type CellMember struct {
 
 func (x *CellMember) Reset() {
 	*x = CellMember{}
-	mi := &file_wire_log_proto_msgTypes[179]
+	mi := &file_wire_log_proto_msgTypes[178]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16856,7 +16824,7 @@ func (x *CellMember) String() string {
 func (*CellMember) ProtoMessage() {}
 
 func (x *CellMember) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[179]
+	mi := &file_wire_log_proto_msgTypes[178]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16907,7 +16875,7 @@ type CellList struct {
 
 func (x *CellList) Reset() {
 	*x = CellList{}
-	mi := &file_wire_log_proto_msgTypes[180]
+	mi := &file_wire_log_proto_msgTypes[179]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16919,7 +16887,7 @@ func (x *CellList) String() string {
 func (*CellList) ProtoMessage() {}
 
 func (x *CellList) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[180]
+	mi := &file_wire_log_proto_msgTypes[179]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16980,7 +16948,7 @@ type CellRecord struct {
 
 func (x *CellRecord) Reset() {
 	*x = CellRecord{}
-	mi := &file_wire_log_proto_msgTypes[181]
+	mi := &file_wire_log_proto_msgTypes[180]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16992,7 +16960,7 @@ func (x *CellRecord) String() string {
 func (*CellRecord) ProtoMessage() {}
 
 func (x *CellRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[181]
+	mi := &file_wire_log_proto_msgTypes[180]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17153,7 +17121,7 @@ type Settings struct {
 
 func (x *Settings) Reset() {
 	*x = Settings{}
-	mi := &file_wire_log_proto_msgTypes[182]
+	mi := &file_wire_log_proto_msgTypes[181]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17165,7 +17133,7 @@ func (x *Settings) String() string {
 func (*Settings) ProtoMessage() {}
 
 func (x *Settings) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[182]
+	mi := &file_wire_log_proto_msgTypes[181]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17293,7 +17261,7 @@ type RevocationRange struct {
 
 func (x *RevocationRange) Reset() {
 	*x = RevocationRange{}
-	mi := &file_wire_log_proto_msgTypes[183]
+	mi := &file_wire_log_proto_msgTypes[182]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17305,7 +17273,7 @@ func (x *RevocationRange) String() string {
 func (*RevocationRange) ProtoMessage() {}
 
 func (x *RevocationRange) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[183]
+	mi := &file_wire_log_proto_msgTypes[182]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17359,7 +17327,7 @@ type CellRow struct {
 
 func (x *CellRow) Reset() {
 	*x = CellRow{}
-	mi := &file_wire_log_proto_msgTypes[184]
+	mi := &file_wire_log_proto_msgTypes[183]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17371,7 +17339,7 @@ func (x *CellRow) String() string {
 func (*CellRow) ProtoMessage() {}
 
 func (x *CellRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[184]
+	mi := &file_wire_log_proto_msgTypes[183]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17471,7 +17439,7 @@ type CellRecovery struct {
 
 func (x *CellRecovery) Reset() {
 	*x = CellRecovery{}
-	mi := &file_wire_log_proto_msgTypes[185]
+	mi := &file_wire_log_proto_msgTypes[184]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17483,7 +17451,7 @@ func (x *CellRecovery) String() string {
 func (*CellRecovery) ProtoMessage() {}
 
 func (x *CellRecovery) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[185]
+	mi := &file_wire_log_proto_msgTypes[184]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17534,7 +17502,7 @@ type CellLink struct {
 
 func (x *CellLink) Reset() {
 	*x = CellLink{}
-	mi := &file_wire_log_proto_msgTypes[186]
+	mi := &file_wire_log_proto_msgTypes[185]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17546,7 +17514,7 @@ func (x *CellLink) String() string {
 func (*CellLink) ProtoMessage() {}
 
 func (x *CellLink) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[186]
+	mi := &file_wire_log_proto_msgTypes[185]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17631,7 +17599,7 @@ type MessageRef struct {
 
 func (x *MessageRef) Reset() {
 	*x = MessageRef{}
-	mi := &file_wire_log_proto_msgTypes[187]
+	mi := &file_wire_log_proto_msgTypes[186]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17643,7 +17611,7 @@ func (x *MessageRef) String() string {
 func (*MessageRef) ProtoMessage() {}
 
 func (x *MessageRef) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[187]
+	mi := &file_wire_log_proto_msgTypes[186]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17681,7 +17649,7 @@ type Receipt struct {
 
 func (x *Receipt) Reset() {
 	*x = Receipt{}
-	mi := &file_wire_log_proto_msgTypes[188]
+	mi := &file_wire_log_proto_msgTypes[187]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17693,7 +17661,7 @@ func (x *Receipt) String() string {
 func (*Receipt) ProtoMessage() {}
 
 func (x *Receipt) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[188]
+	mi := &file_wire_log_proto_msgTypes[187]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17740,7 +17708,7 @@ type Parcel struct {
 
 func (x *Parcel) Reset() {
 	*x = Parcel{}
-	mi := &file_wire_log_proto_msgTypes[189]
+	mi := &file_wire_log_proto_msgTypes[188]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17752,7 +17720,7 @@ func (x *Parcel) String() string {
 func (*Parcel) ProtoMessage() {}
 
 func (x *Parcel) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[189]
+	mi := &file_wire_log_proto_msgTypes[188]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17860,7 +17828,7 @@ type ParcelPage struct {
 
 func (x *ParcelPage) Reset() {
 	*x = ParcelPage{}
-	mi := &file_wire_log_proto_msgTypes[190]
+	mi := &file_wire_log_proto_msgTypes[189]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17872,7 +17840,7 @@ func (x *ParcelPage) String() string {
 func (*ParcelPage) ProtoMessage() {}
 
 func (x *ParcelPage) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[190]
+	mi := &file_wire_log_proto_msgTypes[189]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17927,7 +17895,7 @@ type ItemPiece struct {
 
 func (x *ItemPiece) Reset() {
 	*x = ItemPiece{}
-	mi := &file_wire_log_proto_msgTypes[191]
+	mi := &file_wire_log_proto_msgTypes[190]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17939,7 +17907,7 @@ func (x *ItemPiece) String() string {
 func (*ItemPiece) ProtoMessage() {}
 
 func (x *ItemPiece) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[191]
+	mi := &file_wire_log_proto_msgTypes[190]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18009,7 +17977,7 @@ type CopyItems struct {
 
 func (x *CopyItems) Reset() {
 	*x = CopyItems{}
-	mi := &file_wire_log_proto_msgTypes[192]
+	mi := &file_wire_log_proto_msgTypes[191]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18021,7 +17989,7 @@ func (x *CopyItems) String() string {
 func (*CopyItems) ProtoMessage() {}
 
 func (x *CopyItems) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[192]
+	mi := &file_wire_log_proto_msgTypes[191]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18092,7 +18060,7 @@ type ExportUnowned struct {
 
 func (x *ExportUnowned) Reset() {
 	*x = ExportUnowned{}
-	mi := &file_wire_log_proto_msgTypes[193]
+	mi := &file_wire_log_proto_msgTypes[192]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18104,7 +18072,7 @@ func (x *ExportUnowned) String() string {
 func (*ExportUnowned) ProtoMessage() {}
 
 func (x *ExportUnowned) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[193]
+	mi := &file_wire_log_proto_msgTypes[192]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18139,7 +18107,7 @@ type CellVersion struct {
 
 func (x *CellVersion) Reset() {
 	*x = CellVersion{}
-	mi := &file_wire_log_proto_msgTypes[194]
+	mi := &file_wire_log_proto_msgTypes[193]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18151,7 +18119,7 @@ func (x *CellVersion) String() string {
 func (*CellVersion) ProtoMessage() {}
 
 func (x *CellVersion) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[194]
+	mi := &file_wire_log_proto_msgTypes[193]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18189,7 +18157,7 @@ type NewCell struct {
 
 func (x *NewCell) Reset() {
 	*x = NewCell{}
-	mi := &file_wire_log_proto_msgTypes[195]
+	mi := &file_wire_log_proto_msgTypes[194]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18201,7 +18169,7 @@ func (x *NewCell) String() string {
 func (*NewCell) ProtoMessage() {}
 
 func (x *NewCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[195]
+	mi := &file_wire_log_proto_msgTypes[194]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18252,7 +18220,7 @@ type AddCell struct {
 
 func (x *AddCell) Reset() {
 	*x = AddCell{}
-	mi := &file_wire_log_proto_msgTypes[196]
+	mi := &file_wire_log_proto_msgTypes[195]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18264,7 +18232,7 @@ func (x *AddCell) String() string {
 func (*AddCell) ProtoMessage() {}
 
 func (x *AddCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[196]
+	mi := &file_wire_log_proto_msgTypes[195]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18301,7 +18269,7 @@ type SetCellState struct {
 
 func (x *SetCellState) Reset() {
 	*x = SetCellState{}
-	mi := &file_wire_log_proto_msgTypes[197]
+	mi := &file_wire_log_proto_msgTypes[196]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18313,7 +18281,7 @@ func (x *SetCellState) String() string {
 func (*SetCellState) ProtoMessage() {}
 
 func (x *SetCellState) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[197]
+	mi := &file_wire_log_proto_msgTypes[196]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18348,7 +18316,7 @@ type PauseHandoffs struct {
 
 func (x *PauseHandoffs) Reset() {
 	*x = PauseHandoffs{}
-	mi := &file_wire_log_proto_msgTypes[198]
+	mi := &file_wire_log_proto_msgTypes[197]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18360,7 +18328,7 @@ func (x *PauseHandoffs) String() string {
 func (*PauseHandoffs) ProtoMessage() {}
 
 func (x *PauseHandoffs) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[198]
+	mi := &file_wire_log_proto_msgTypes[197]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18388,7 +18356,7 @@ type RetireCell struct {
 
 func (x *RetireCell) Reset() {
 	*x = RetireCell{}
-	mi := &file_wire_log_proto_msgTypes[199]
+	mi := &file_wire_log_proto_msgTypes[198]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18400,7 +18368,7 @@ func (x *RetireCell) String() string {
 func (*RetireCell) ProtoMessage() {}
 
 func (x *RetireCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[199]
+	mi := &file_wire_log_proto_msgTypes[198]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18422,7 +18390,7 @@ type RemoveCell struct {
 
 func (x *RemoveCell) Reset() {
 	*x = RemoveCell{}
-	mi := &file_wire_log_proto_msgTypes[200]
+	mi := &file_wire_log_proto_msgTypes[199]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18434,7 +18402,7 @@ func (x *RemoveCell) String() string {
 func (*RemoveCell) ProtoMessage() {}
 
 func (x *RemoveCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[200]
+	mi := &file_wire_log_proto_msgTypes[199]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18467,7 +18435,7 @@ type CopyRoster struct {
 
 func (x *CopyRoster) Reset() {
 	*x = CopyRoster{}
-	mi := &file_wire_log_proto_msgTypes[201]
+	mi := &file_wire_log_proto_msgTypes[200]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18479,7 +18447,7 @@ func (x *CopyRoster) String() string {
 func (*CopyRoster) ProtoMessage() {}
 
 func (x *CopyRoster) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[201]
+	mi := &file_wire_log_proto_msgTypes[200]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18533,7 +18501,7 @@ type ExpectSlots struct {
 
 func (x *ExpectSlots) Reset() {
 	*x = ExpectSlots{}
-	mi := &file_wire_log_proto_msgTypes[202]
+	mi := &file_wire_log_proto_msgTypes[201]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18545,7 +18513,7 @@ func (x *ExpectSlots) String() string {
 func (*ExpectSlots) ProtoMessage() {}
 
 func (x *ExpectSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[202]
+	mi := &file_wire_log_proto_msgTypes[201]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18589,7 +18557,7 @@ type OfferSlots struct {
 
 func (x *OfferSlots) Reset() {
 	*x = OfferSlots{}
-	mi := &file_wire_log_proto_msgTypes[203]
+	mi := &file_wire_log_proto_msgTypes[202]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18601,7 +18569,7 @@ func (x *OfferSlots) String() string {
 func (*OfferSlots) ProtoMessage() {}
 
 func (x *OfferSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[203]
+	mi := &file_wire_log_proto_msgTypes[202]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18651,7 +18619,7 @@ type ImportSessions struct {
 
 func (x *ImportSessions) Reset() {
 	*x = ImportSessions{}
-	mi := &file_wire_log_proto_msgTypes[204]
+	mi := &file_wire_log_proto_msgTypes[203]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18663,7 +18631,7 @@ func (x *ImportSessions) String() string {
 func (*ImportSessions) ProtoMessage() {}
 
 func (x *ImportSessions) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[204]
+	mi := &file_wire_log_proto_msgTypes[203]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18768,7 +18736,7 @@ type CedeSlots struct {
 
 func (x *CedeSlots) Reset() {
 	*x = CedeSlots{}
-	mi := &file_wire_log_proto_msgTypes[205]
+	mi := &file_wire_log_proto_msgTypes[204]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18780,7 +18748,7 @@ func (x *CedeSlots) String() string {
 func (*CedeSlots) ProtoMessage() {}
 
 func (x *CedeSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[205]
+	mi := &file_wire_log_proto_msgTypes[204]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18812,7 +18780,7 @@ type OwnSlots struct {
 
 func (x *OwnSlots) Reset() {
 	*x = OwnSlots{}
-	mi := &file_wire_log_proto_msgTypes[206]
+	mi := &file_wire_log_proto_msgTypes[205]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18824,7 +18792,7 @@ func (x *OwnSlots) String() string {
 func (*OwnSlots) ProtoMessage() {}
 
 func (x *OwnSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[206]
+	mi := &file_wire_log_proto_msgTypes[205]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18874,7 +18842,7 @@ type ForgetSlots struct {
 
 func (x *ForgetSlots) Reset() {
 	*x = ForgetSlots{}
-	mi := &file_wire_log_proto_msgTypes[207]
+	mi := &file_wire_log_proto_msgTypes[206]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18886,7 +18854,7 @@ func (x *ForgetSlots) String() string {
 func (*ForgetSlots) ProtoMessage() {}
 
 func (x *ForgetSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[207]
+	mi := &file_wire_log_proto_msgTypes[206]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18917,7 +18885,7 @@ type DispatchMessages struct {
 
 func (x *DispatchMessages) Reset() {
 	*x = DispatchMessages{}
-	mi := &file_wire_log_proto_msgTypes[208]
+	mi := &file_wire_log_proto_msgTypes[207]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18929,7 +18897,7 @@ func (x *DispatchMessages) String() string {
 func (*DispatchMessages) ProtoMessage() {}
 
 func (x *DispatchMessages) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[208]
+	mi := &file_wire_log_proto_msgTypes[207]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18975,7 +18943,7 @@ type DeliverMessages struct {
 
 func (x *DeliverMessages) Reset() {
 	*x = DeliverMessages{}
-	mi := &file_wire_log_proto_msgTypes[209]
+	mi := &file_wire_log_proto_msgTypes[208]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18987,7 +18955,7 @@ func (x *DeliverMessages) String() string {
 func (*DeliverMessages) ProtoMessage() {}
 
 func (x *DeliverMessages) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[209]
+	mi := &file_wire_log_proto_msgTypes[208]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19039,7 +19007,7 @@ type SettleMessages struct {
 
 func (x *SettleMessages) Reset() {
 	*x = SettleMessages{}
-	mi := &file_wire_log_proto_msgTypes[210]
+	mi := &file_wire_log_proto_msgTypes[209]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19051,7 +19019,7 @@ func (x *SettleMessages) String() string {
 func (*SettleMessages) ProtoMessage() {}
 
 func (x *SettleMessages) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[210]
+	mi := &file_wire_log_proto_msgTypes[209]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19096,7 +19064,7 @@ type FenceCell struct {
 
 func (x *FenceCell) Reset() {
 	*x = FenceCell{}
-	mi := &file_wire_log_proto_msgTypes[211]
+	mi := &file_wire_log_proto_msgTypes[210]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19108,7 +19076,7 @@ func (x *FenceCell) String() string {
 func (*FenceCell) ProtoMessage() {}
 
 func (x *FenceCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[211]
+	mi := &file_wire_log_proto_msgTypes[210]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19150,7 +19118,7 @@ type CellReport struct {
 
 func (x *CellReport) Reset() {
 	*x = CellReport{}
-	mi := &file_wire_log_proto_msgTypes[212]
+	mi := &file_wire_log_proto_msgTypes[211]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19162,7 +19130,7 @@ func (x *CellReport) String() string {
 func (*CellReport) ProtoMessage() {}
 
 func (x *CellReport) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[212]
+	mi := &file_wire_log_proto_msgTypes[211]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19242,7 +19210,7 @@ type ReconcileCell struct {
 
 func (x *ReconcileCell) Reset() {
 	*x = ReconcileCell{}
-	mi := &file_wire_log_proto_msgTypes[213]
+	mi := &file_wire_log_proto_msgTypes[212]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19254,7 +19222,7 @@ func (x *ReconcileCell) String() string {
 func (*ReconcileCell) ProtoMessage() {}
 
 func (x *ReconcileCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[213]
+	mi := &file_wire_log_proto_msgTypes[212]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19289,7 +19257,7 @@ type PurgeSessions struct {
 
 func (x *PurgeSessions) Reset() {
 	*x = PurgeSessions{}
-	mi := &file_wire_log_proto_msgTypes[214]
+	mi := &file_wire_log_proto_msgTypes[213]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19301,7 +19269,7 @@ func (x *PurgeSessions) String() string {
 func (*PurgeSessions) ProtoMessage() {}
 
 func (x *PurgeSessions) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[214]
+	mi := &file_wire_log_proto_msgTypes[213]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19323,7 +19291,7 @@ type BeginErasure struct {
 
 func (x *BeginErasure) Reset() {
 	*x = BeginErasure{}
-	mi := &file_wire_log_proto_msgTypes[215]
+	mi := &file_wire_log_proto_msgTypes[214]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19335,7 +19303,7 @@ func (x *BeginErasure) String() string {
 func (*BeginErasure) ProtoMessage() {}
 
 func (x *BeginErasure) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[215]
+	mi := &file_wire_log_proto_msgTypes[214]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19364,7 +19332,7 @@ type SweepErasure struct {
 
 func (x *SweepErasure) Reset() {
 	*x = SweepErasure{}
-	mi := &file_wire_log_proto_msgTypes[216]
+	mi := &file_wire_log_proto_msgTypes[215]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19376,7 +19344,7 @@ func (x *SweepErasure) String() string {
 func (*SweepErasure) ProtoMessage() {}
 
 func (x *SweepErasure) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[216]
+	mi := &file_wire_log_proto_msgTypes[215]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19412,7 +19380,7 @@ type Erasure struct {
 
 func (x *Erasure) Reset() {
 	*x = Erasure{}
-	mi := &file_wire_log_proto_msgTypes[217]
+	mi := &file_wire_log_proto_msgTypes[216]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19424,7 +19392,7 @@ func (x *Erasure) String() string {
 func (*Erasure) ProtoMessage() {}
 
 func (x *Erasure) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[217]
+	mi := &file_wire_log_proto_msgTypes[216]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19503,7 +19471,7 @@ type ResolveDeadLetter struct {
 
 func (x *ResolveDeadLetter) Reset() {
 	*x = ResolveDeadLetter{}
-	mi := &file_wire_log_proto_msgTypes[218]
+	mi := &file_wire_log_proto_msgTypes[217]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19515,7 +19483,7 @@ func (x *ResolveDeadLetter) String() string {
 func (*ResolveDeadLetter) ProtoMessage() {}
 
 func (x *ResolveDeadLetter) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[218]
+	mi := &file_wire_log_proto_msgTypes[217]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19551,7 +19519,7 @@ type Suspects_Run struct {
 
 func (x *Suspects_Run) Reset() {
 	*x = Suspects_Run{}
-	mi := &file_wire_log_proto_msgTypes[219]
+	mi := &file_wire_log_proto_msgTypes[218]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19563,7 +19531,7 @@ func (x *Suspects_Run) String() string {
 func (*Suspects_Run) ProtoMessage() {}
 
 func (x *Suspects_Run) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[219]
+	mi := &file_wire_log_proto_msgTypes[218]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -20406,7 +20374,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x05owner\x18\x01 \x01(\v2\x14.baton.wire.v1.OwnerR\x05owner\"\"\n" +
 	"\x06Locate\x12\x18\n" +
 	"\asession\x18\x01 \x01(\tR\asession\"\x06\n" +
-	"\x04Tick\"\xb7\x02\n" +
+	"\x04Tick\"\xb9\x02\n" +
 	"\bSyncTime\x12\x1f\n" +
 	"\vreplaces_us\x18\x01 \x01(\x03R\n" +
 	"replacesUs\x12\x1b\n" +
@@ -20416,15 +20384,14 @@ const file_wire_log_proto_rawDesc = "" +
 	"\bdecision\x18\x05 \x01(\x0e2\x1b.baton.wire.v1.JumpDecisionR\bdecision\x12\x1f\n" +
 	"\vat_election\x18\x06 \x01(\bR\n" +
 	"atElection\x12,\n" +
-	"\x04wait\x18\xee\x05 \x01(\x0e2\x17.baton.wire.v1.JumpWaitR\x04wait\x120\n" +
-	"\x05steps\x18\xef\x05 \x01(\v2\x19.baton.wire.v1.ClockStepsR\x05steps\"]\n" +
+	"\x04wait\x18\xee\x05 \x01(\x0e2\x17.baton.wire.v1.JumpWaitR\x04wait\x122\n" +
+	"\x06clocks\x18\xef\x05 \x03(\v2\x19.baton.wire.v1.VoterClockR\x06clocks\"\x82\x01\n" +
 	"\n" +
-	"ClockSteps\x12+\n" +
-	"\x04back\x18\x01 \x03(\v2\x17.baton.wire.v1.StepBackR\x04back\x12\"\n" +
-	"\rlast_ahead_us\x18\x02 \x01(\x03R\vlastAheadUs\"O\n" +
-	"\bStepBack\x12\x1b\n" +
-	"\tlength_us\x18\x01 \x01(\x03R\blengthUs\x12&\n" +
-	"\x0frecent_until_us\x18\x02 \x01(\x04R\rrecentUntilUs\"^\n" +
+	"VoterClock\x12\x12\n" +
+	"\x04node\x18\x01 \x01(\tR\x04node\x12\x1b\n" +
+	"\toffset_us\x18\x02 \x01(\x03R\boffsetUs\x12\x1b\n" +
+	"\tbehind_us\x18\x03 \x01(\x03R\bbehindUs\x12&\n" +
+	"\x0frecent_until_us\x18\x04 \x01(\x04R\rrecentUntilUs\"^\n" +
 	"\x04Pace\x12 \n" +
 	"\fmax_pause_us\x18\x01 \x01(\x04R\n" +
 	"maxPauseUs\x12\x12\n" +
@@ -20858,7 +20825,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x0ferase_within_us\x18\xdd\x01 \x01(\x04R\reraseWithinUs\x12.\n" +
 	"\x06tuning\x18\xde\x01 \x01(\v2\x15.baton.wire.v1.TuningR\x06tuning\x123\n" +
 	"\x06access\x18\xdf\x01 \x01(\v2\x1a.baton.wire.v1.AccessRulesR\x06access\x12-\n" +
-	"\x12has_unowned_writes\x18\xe0\x01 \x01(\bR\x10hasUnownedWrites\"\xfb\x02\n" +
+	"\x12has_unowned_writes\x18\xe0\x01 \x01(\bR\x10hasUnownedWrites\"\xfd\x02\n" +
 	"\tWallClock\x12\x1b\n" +
 	"\toffset_us\x18\x01 \x01(\x03R\boffsetUs\x12\x18\n" +
 	"\aseveral\x18\x02 \x01(\bR\aseveral\x12\x1b\n" +
@@ -20870,8 +20837,8 @@ const file_wire_log_proto_rawDesc = "" +
 	"\vrestored_us\x18\a \x01(\x04R\n" +
 	"restoredUs\x12!\n" +
 	"\fconfirmed_us\x18\b \x01(\x04R\vconfirmedUs\x12,\n" +
-	"\x04wait\x18\xee\x05 \x01(\x0e2\x17.baton.wire.v1.JumpWaitR\x04wait\x120\n" +
-	"\x05steps\x18\xef\x05 \x01(\v2\x19.baton.wire.v1.ClockStepsR\x05steps\"t\n" +
+	"\x04wait\x18\xee\x05 \x01(\x0e2\x17.baton.wire.v1.JumpWaitR\x04wait\x122\n" +
+	"\x06clocks\x18\xef\x05 \x03(\v2\x19.baton.wire.v1.VoterClockR\x06clocks\"t\n" +
 	"\bTimeJump\x12\x19\n" +
 	"\bsince_us\x18\x01 \x01(\x04R\asinceUs\x12\x17\n" +
 	"\afrom_us\x18\x02 \x01(\x04R\x06fromUs\x12\x13\n" +
@@ -21487,7 +21454,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x12CELL_STATE_LEAVING\x10\x03B.Z,github.com/baton-cluster/baton/internal/wireb\x06proto3"
 
 var file_wire_log_proto_enumTypes = make([]protoimpl.EnumInfo, 14)
-var file_wire_log_proto_msgTypes = make([]protoimpl.MessageInfo, 220)
+var file_wire_log_proto_msgTypes = make([]protoimpl.MessageInfo, 219)
 var file_wire_log_proto_goTypes = []any{
 	(WorkerState)(0),          // 0: baton.wire.v1.WorkerState
 	(TimerKind)(0),            // 1: baton.wire.v1.TimerKind
@@ -21598,135 +21565,134 @@ var file_wire_log_proto_goTypes = []any{
 	(*Locate)(nil),            // 106: baton.wire.v1.Locate
 	(*Tick)(nil),              // 107: baton.wire.v1.Tick
 	(*SyncTime)(nil),          // 108: baton.wire.v1.SyncTime
-	(*ClockSteps)(nil),        // 109: baton.wire.v1.ClockSteps
-	(*StepBack)(nil),          // 110: baton.wire.v1.StepBack
-	(*Pace)(nil),              // 111: baton.wire.v1.Pace
-	(*PlannedMove)(nil),       // 112: baton.wire.v1.PlannedMove
-	(*StartJob)(nil),          // 113: baton.wire.v1.StartJob
-	(*UpdateJob)(nil),         // 114: baton.wire.v1.UpdateJob
-	(*EndJob)(nil),            // 115: baton.wire.v1.EndJob
-	(*RotateKeys)(nil),        // 116: baton.wire.v1.RotateKeys
-	(*MakeJoinToken)(nil),     // 117: baton.wire.v1.MakeJoinToken
-	(*UseJoinToken)(nil),      // 118: baton.wire.v1.UseJoinToken
-	(*RevokeJoinToken)(nil),   // 119: baton.wire.v1.RevokeJoinToken
-	(*KeyWrite)(nil),          // 120: baton.wire.v1.KeyWrite
-	(*KeyOp)(nil),             // 121: baton.wire.v1.KeyOp
-	(*KeyReply)(nil),          // 122: baton.wire.v1.KeyReply
-	(*KeyAnswer)(nil),         // 123: baton.wire.v1.KeyAnswer
-	(*KeyRow)(nil),            // 124: baton.wire.v1.KeyRow
-	(*KeyHistory)(nil),        // 125: baton.wire.v1.KeyHistory
-	(*KeyRemoval)(nil),        // 126: baton.wire.v1.KeyRemoval
-	(*KeyWriter)(nil),         // 127: baton.wire.v1.KeyWriter
-	(*KeyAnswered)(nil),       // 128: baton.wire.v1.KeyAnswered
-	(*SetLimits)(nil),         // 129: baton.wire.v1.SetLimits
-	(*AccessRules)(nil),       // 130: baton.wire.v1.AccessRules
-	(*AccessRule)(nil),        // 131: baton.wire.v1.AccessRule
-	(*Tuning)(nil),            // 132: baton.wire.v1.Tuning
-	(*Quota)(nil),             // 133: baton.wire.v1.Quota
-	(*KeyQuota)(nil),          // 134: baton.wire.v1.KeyQuota
-	(*NoteAct)(nil),           // 135: baton.wire.v1.NoteAct
-	(*Revoke)(nil),            // 136: baton.wire.v1.Revoke
-	(*APIToken)(nil),          // 137: baton.wire.v1.APIToken
-	(*CreateAPIToken)(nil),    // 138: baton.wire.v1.CreateAPIToken
-	(*Maker)(nil),             // 139: baton.wire.v1.Maker
-	(*Trust)(nil),             // 140: baton.wire.v1.Trust
-	(*Credential)(nil),        // 141: baton.wire.v1.Credential
-	(*Succession)(nil),        // 142: baton.wire.v1.Succession
-	(*SealedKeys)(nil),        // 143: baton.wire.v1.SealedKeys
-	(*BackupPolicy)(nil),      // 144: baton.wire.v1.BackupPolicy
-	(*BackupMakers)(nil),      // 145: baton.wire.v1.BackupMakers
-	(*BackupPause)(nil),       // 146: baton.wire.v1.BackupPause
-	(*SetBackupPolicy)(nil),   // 147: baton.wire.v1.SetBackupPolicy
-	(*ArchiveProgress)(nil),   // 148: baton.wire.v1.ArchiveProgress
-	(*ArchiveManifest)(nil),   // 149: baton.wire.v1.ArchiveManifest
-	(*ArchiveSpan)(nil),       // 150: baton.wire.v1.ArchiveSpan
-	(*ArchiveClock)(nil),      // 151: baton.wire.v1.ArchiveClock
-	(*TimeDoubt)(nil),         // 152: baton.wire.v1.TimeDoubt
-	(*ArchiveInspection)(nil), // 153: baton.wire.v1.ArchiveInspection
-	(*NoteArchive)(nil),       // 154: baton.wire.v1.NoteArchive
-	(*ArchivedFile)(nil),      // 155: baton.wire.v1.ArchivedFile
-	(*SegmentRecord)(nil),     // 156: baton.wire.v1.SegmentRecord
-	(*SegmentBegin)(nil),      // 157: baton.wire.v1.SegmentBegin
-	(*SegmentEntry)(nil),      // 158: baton.wire.v1.SegmentEntry
-	(*SegmentEnd)(nil),        // 159: baton.wire.v1.SegmentEnd
-	(*SetTrust)(nil),          // 160: baton.wire.v1.SetTrust
-	(*LockOut)(nil),           // 161: baton.wire.v1.LockOut
-	(*RevokeAPIToken)(nil),    // 162: baton.wire.v1.RevokeAPIToken
-	(*LiftRevocation)(nil),    // 163: baton.wire.v1.LiftRevocation
-	(*ReplaceSecret)(nil),     // 164: baton.wire.v1.ReplaceSecret
-	(*NoteRun)(nil),           // 165: baton.wire.v1.NoteRun
-	(*Suspects)(nil),          // 166: baton.wire.v1.Suspects
-	(*RaiseLevel)(nil),        // 167: baton.wire.v1.RaiseLevel
-	(*ClusterRow)(nil),        // 168: baton.wire.v1.ClusterRow
-	(*WallClock)(nil),         // 169: baton.wire.v1.WallClock
-	(*TimeJump)(nil),          // 170: baton.wire.v1.TimeJump
-	(*OperatorAct)(nil),       // 171: baton.wire.v1.OperatorAct
-	(*JoinToken)(nil),         // 172: baton.wire.v1.JoinToken
-	(*JoinTokenUse)(nil),      // 173: baton.wire.v1.JoinTokenUse
-	(*KeyGeneration)(nil),     // 174: baton.wire.v1.KeyGeneration
-	(*WorkerRow)(nil),         // 175: baton.wire.v1.WorkerRow
-	(*Attachment)(nil),        // 176: baton.wire.v1.Attachment
-	(*CachedReply)(nil),       // 177: baton.wire.v1.CachedReply
-	(*ClientWindow)(nil),      // 178: baton.wire.v1.ClientWindow
-	(*Push)(nil),              // 179: baton.wire.v1.Push
-	(*OwnerChange)(nil),       // 180: baton.wire.v1.OwnerChange
-	(*SessionRow)(nil),        // 181: baton.wire.v1.SessionRow
-	(*Migration)(nil),         // 182: baton.wire.v1.Migration
-	(*Job)(nil),               // 183: baton.wire.v1.Job
-	(*PauseBucket)(nil),       // 184: baton.wire.v1.PauseBucket
-	(*Closed)(nil),            // 185: baton.wire.v1.Closed
-	(*Revocation)(nil),        // 186: baton.wire.v1.Revocation
-	(*Row)(nil),               // 187: baton.wire.v1.Row
-	(*SnapshotRecord)(nil),    // 188: baton.wire.v1.SnapshotRecord
-	(*SnapshotBegin)(nil),     // 189: baton.wire.v1.SnapshotBegin
-	(*SnapshotEnd)(nil),       // 190: baton.wire.v1.SnapshotEnd
-	(*SlotRange)(nil),         // 191: baton.wire.v1.SlotRange
-	(*Handoff)(nil),           // 192: baton.wire.v1.Handoff
-	(*CellMember)(nil),        // 193: baton.wire.v1.CellMember
-	(*CellList)(nil),          // 194: baton.wire.v1.CellList
-	(*CellRecord)(nil),        // 195: baton.wire.v1.CellRecord
-	(*Settings)(nil),          // 196: baton.wire.v1.Settings
-	(*RevocationRange)(nil),   // 197: baton.wire.v1.RevocationRange
-	(*CellRow)(nil),           // 198: baton.wire.v1.CellRow
-	(*CellRecovery)(nil),      // 199: baton.wire.v1.CellRecovery
-	(*CellLink)(nil),          // 200: baton.wire.v1.CellLink
-	(*MessageRef)(nil),        // 201: baton.wire.v1.MessageRef
-	(*Receipt)(nil),           // 202: baton.wire.v1.Receipt
-	(*Parcel)(nil),            // 203: baton.wire.v1.Parcel
-	(*ParcelPage)(nil),        // 204: baton.wire.v1.ParcelPage
-	(*ItemPiece)(nil),         // 205: baton.wire.v1.ItemPiece
-	(*CopyItems)(nil),         // 206: baton.wire.v1.CopyItems
-	(*ExportUnowned)(nil),     // 207: baton.wire.v1.ExportUnowned
-	(*CellVersion)(nil),       // 208: baton.wire.v1.CellVersion
-	(*NewCell)(nil),           // 209: baton.wire.v1.NewCell
-	(*AddCell)(nil),           // 210: baton.wire.v1.AddCell
-	(*SetCellState)(nil),      // 211: baton.wire.v1.SetCellState
-	(*PauseHandoffs)(nil),     // 212: baton.wire.v1.PauseHandoffs
-	(*RetireCell)(nil),        // 213: baton.wire.v1.RetireCell
-	(*RemoveCell)(nil),        // 214: baton.wire.v1.RemoveCell
-	(*CopyRoster)(nil),        // 215: baton.wire.v1.CopyRoster
-	(*ExpectSlots)(nil),       // 216: baton.wire.v1.ExpectSlots
-	(*OfferSlots)(nil),        // 217: baton.wire.v1.OfferSlots
-	(*ImportSessions)(nil),    // 218: baton.wire.v1.ImportSessions
-	(*CedeSlots)(nil),         // 219: baton.wire.v1.CedeSlots
-	(*OwnSlots)(nil),          // 220: baton.wire.v1.OwnSlots
-	(*ForgetSlots)(nil),       // 221: baton.wire.v1.ForgetSlots
-	(*DispatchMessages)(nil),  // 222: baton.wire.v1.DispatchMessages
-	(*DeliverMessages)(nil),   // 223: baton.wire.v1.DeliverMessages
-	(*SettleMessages)(nil),    // 224: baton.wire.v1.SettleMessages
-	(*FenceCell)(nil),         // 225: baton.wire.v1.FenceCell
-	(*CellReport)(nil),        // 226: baton.wire.v1.CellReport
-	(*ReconcileCell)(nil),     // 227: baton.wire.v1.ReconcileCell
-	(*PurgeSessions)(nil),     // 228: baton.wire.v1.PurgeSessions
-	(*BeginErasure)(nil),      // 229: baton.wire.v1.BeginErasure
-	(*SweepErasure)(nil),      // 230: baton.wire.v1.SweepErasure
-	(*Erasure)(nil),           // 231: baton.wire.v1.Erasure
-	(*ResolveDeadLetter)(nil), // 232: baton.wire.v1.ResolveDeadLetter
-	(*Suspects_Run)(nil),      // 233: baton.wire.v1.Suspects.Run
-	(Code)(0),                 // 234: baton.wire.v1.Code
-	(*Login)(nil),             // 235: baton.wire.v1.Login
-	(*StreamEnd)(nil),         // 236: baton.wire.v1.StreamEnd
-	(Permission)(0),           // 237: baton.wire.v1.Permission
+	(*VoterClock)(nil),        // 109: baton.wire.v1.VoterClock
+	(*Pace)(nil),              // 110: baton.wire.v1.Pace
+	(*PlannedMove)(nil),       // 111: baton.wire.v1.PlannedMove
+	(*StartJob)(nil),          // 112: baton.wire.v1.StartJob
+	(*UpdateJob)(nil),         // 113: baton.wire.v1.UpdateJob
+	(*EndJob)(nil),            // 114: baton.wire.v1.EndJob
+	(*RotateKeys)(nil),        // 115: baton.wire.v1.RotateKeys
+	(*MakeJoinToken)(nil),     // 116: baton.wire.v1.MakeJoinToken
+	(*UseJoinToken)(nil),      // 117: baton.wire.v1.UseJoinToken
+	(*RevokeJoinToken)(nil),   // 118: baton.wire.v1.RevokeJoinToken
+	(*KeyWrite)(nil),          // 119: baton.wire.v1.KeyWrite
+	(*KeyOp)(nil),             // 120: baton.wire.v1.KeyOp
+	(*KeyReply)(nil),          // 121: baton.wire.v1.KeyReply
+	(*KeyAnswer)(nil),         // 122: baton.wire.v1.KeyAnswer
+	(*KeyRow)(nil),            // 123: baton.wire.v1.KeyRow
+	(*KeyHistory)(nil),        // 124: baton.wire.v1.KeyHistory
+	(*KeyRemoval)(nil),        // 125: baton.wire.v1.KeyRemoval
+	(*KeyWriter)(nil),         // 126: baton.wire.v1.KeyWriter
+	(*KeyAnswered)(nil),       // 127: baton.wire.v1.KeyAnswered
+	(*SetLimits)(nil),         // 128: baton.wire.v1.SetLimits
+	(*AccessRules)(nil),       // 129: baton.wire.v1.AccessRules
+	(*AccessRule)(nil),        // 130: baton.wire.v1.AccessRule
+	(*Tuning)(nil),            // 131: baton.wire.v1.Tuning
+	(*Quota)(nil),             // 132: baton.wire.v1.Quota
+	(*KeyQuota)(nil),          // 133: baton.wire.v1.KeyQuota
+	(*NoteAct)(nil),           // 134: baton.wire.v1.NoteAct
+	(*Revoke)(nil),            // 135: baton.wire.v1.Revoke
+	(*APIToken)(nil),          // 136: baton.wire.v1.APIToken
+	(*CreateAPIToken)(nil),    // 137: baton.wire.v1.CreateAPIToken
+	(*Maker)(nil),             // 138: baton.wire.v1.Maker
+	(*Trust)(nil),             // 139: baton.wire.v1.Trust
+	(*Credential)(nil),        // 140: baton.wire.v1.Credential
+	(*Succession)(nil),        // 141: baton.wire.v1.Succession
+	(*SealedKeys)(nil),        // 142: baton.wire.v1.SealedKeys
+	(*BackupPolicy)(nil),      // 143: baton.wire.v1.BackupPolicy
+	(*BackupMakers)(nil),      // 144: baton.wire.v1.BackupMakers
+	(*BackupPause)(nil),       // 145: baton.wire.v1.BackupPause
+	(*SetBackupPolicy)(nil),   // 146: baton.wire.v1.SetBackupPolicy
+	(*ArchiveProgress)(nil),   // 147: baton.wire.v1.ArchiveProgress
+	(*ArchiveManifest)(nil),   // 148: baton.wire.v1.ArchiveManifest
+	(*ArchiveSpan)(nil),       // 149: baton.wire.v1.ArchiveSpan
+	(*ArchiveClock)(nil),      // 150: baton.wire.v1.ArchiveClock
+	(*TimeDoubt)(nil),         // 151: baton.wire.v1.TimeDoubt
+	(*ArchiveInspection)(nil), // 152: baton.wire.v1.ArchiveInspection
+	(*NoteArchive)(nil),       // 153: baton.wire.v1.NoteArchive
+	(*ArchivedFile)(nil),      // 154: baton.wire.v1.ArchivedFile
+	(*SegmentRecord)(nil),     // 155: baton.wire.v1.SegmentRecord
+	(*SegmentBegin)(nil),      // 156: baton.wire.v1.SegmentBegin
+	(*SegmentEntry)(nil),      // 157: baton.wire.v1.SegmentEntry
+	(*SegmentEnd)(nil),        // 158: baton.wire.v1.SegmentEnd
+	(*SetTrust)(nil),          // 159: baton.wire.v1.SetTrust
+	(*LockOut)(nil),           // 160: baton.wire.v1.LockOut
+	(*RevokeAPIToken)(nil),    // 161: baton.wire.v1.RevokeAPIToken
+	(*LiftRevocation)(nil),    // 162: baton.wire.v1.LiftRevocation
+	(*ReplaceSecret)(nil),     // 163: baton.wire.v1.ReplaceSecret
+	(*NoteRun)(nil),           // 164: baton.wire.v1.NoteRun
+	(*Suspects)(nil),          // 165: baton.wire.v1.Suspects
+	(*RaiseLevel)(nil),        // 166: baton.wire.v1.RaiseLevel
+	(*ClusterRow)(nil),        // 167: baton.wire.v1.ClusterRow
+	(*WallClock)(nil),         // 168: baton.wire.v1.WallClock
+	(*TimeJump)(nil),          // 169: baton.wire.v1.TimeJump
+	(*OperatorAct)(nil),       // 170: baton.wire.v1.OperatorAct
+	(*JoinToken)(nil),         // 171: baton.wire.v1.JoinToken
+	(*JoinTokenUse)(nil),      // 172: baton.wire.v1.JoinTokenUse
+	(*KeyGeneration)(nil),     // 173: baton.wire.v1.KeyGeneration
+	(*WorkerRow)(nil),         // 174: baton.wire.v1.WorkerRow
+	(*Attachment)(nil),        // 175: baton.wire.v1.Attachment
+	(*CachedReply)(nil),       // 176: baton.wire.v1.CachedReply
+	(*ClientWindow)(nil),      // 177: baton.wire.v1.ClientWindow
+	(*Push)(nil),              // 178: baton.wire.v1.Push
+	(*OwnerChange)(nil),       // 179: baton.wire.v1.OwnerChange
+	(*SessionRow)(nil),        // 180: baton.wire.v1.SessionRow
+	(*Migration)(nil),         // 181: baton.wire.v1.Migration
+	(*Job)(nil),               // 182: baton.wire.v1.Job
+	(*PauseBucket)(nil),       // 183: baton.wire.v1.PauseBucket
+	(*Closed)(nil),            // 184: baton.wire.v1.Closed
+	(*Revocation)(nil),        // 185: baton.wire.v1.Revocation
+	(*Row)(nil),               // 186: baton.wire.v1.Row
+	(*SnapshotRecord)(nil),    // 187: baton.wire.v1.SnapshotRecord
+	(*SnapshotBegin)(nil),     // 188: baton.wire.v1.SnapshotBegin
+	(*SnapshotEnd)(nil),       // 189: baton.wire.v1.SnapshotEnd
+	(*SlotRange)(nil),         // 190: baton.wire.v1.SlotRange
+	(*Handoff)(nil),           // 191: baton.wire.v1.Handoff
+	(*CellMember)(nil),        // 192: baton.wire.v1.CellMember
+	(*CellList)(nil),          // 193: baton.wire.v1.CellList
+	(*CellRecord)(nil),        // 194: baton.wire.v1.CellRecord
+	(*Settings)(nil),          // 195: baton.wire.v1.Settings
+	(*RevocationRange)(nil),   // 196: baton.wire.v1.RevocationRange
+	(*CellRow)(nil),           // 197: baton.wire.v1.CellRow
+	(*CellRecovery)(nil),      // 198: baton.wire.v1.CellRecovery
+	(*CellLink)(nil),          // 199: baton.wire.v1.CellLink
+	(*MessageRef)(nil),        // 200: baton.wire.v1.MessageRef
+	(*Receipt)(nil),           // 201: baton.wire.v1.Receipt
+	(*Parcel)(nil),            // 202: baton.wire.v1.Parcel
+	(*ParcelPage)(nil),        // 203: baton.wire.v1.ParcelPage
+	(*ItemPiece)(nil),         // 204: baton.wire.v1.ItemPiece
+	(*CopyItems)(nil),         // 205: baton.wire.v1.CopyItems
+	(*ExportUnowned)(nil),     // 206: baton.wire.v1.ExportUnowned
+	(*CellVersion)(nil),       // 207: baton.wire.v1.CellVersion
+	(*NewCell)(nil),           // 208: baton.wire.v1.NewCell
+	(*AddCell)(nil),           // 209: baton.wire.v1.AddCell
+	(*SetCellState)(nil),      // 210: baton.wire.v1.SetCellState
+	(*PauseHandoffs)(nil),     // 211: baton.wire.v1.PauseHandoffs
+	(*RetireCell)(nil),        // 212: baton.wire.v1.RetireCell
+	(*RemoveCell)(nil),        // 213: baton.wire.v1.RemoveCell
+	(*CopyRoster)(nil),        // 214: baton.wire.v1.CopyRoster
+	(*ExpectSlots)(nil),       // 215: baton.wire.v1.ExpectSlots
+	(*OfferSlots)(nil),        // 216: baton.wire.v1.OfferSlots
+	(*ImportSessions)(nil),    // 217: baton.wire.v1.ImportSessions
+	(*CedeSlots)(nil),         // 218: baton.wire.v1.CedeSlots
+	(*OwnSlots)(nil),          // 219: baton.wire.v1.OwnSlots
+	(*ForgetSlots)(nil),       // 220: baton.wire.v1.ForgetSlots
+	(*DispatchMessages)(nil),  // 221: baton.wire.v1.DispatchMessages
+	(*DeliverMessages)(nil),   // 222: baton.wire.v1.DeliverMessages
+	(*SettleMessages)(nil),    // 223: baton.wire.v1.SettleMessages
+	(*FenceCell)(nil),         // 224: baton.wire.v1.FenceCell
+	(*CellReport)(nil),        // 225: baton.wire.v1.CellReport
+	(*ReconcileCell)(nil),     // 226: baton.wire.v1.ReconcileCell
+	(*PurgeSessions)(nil),     // 227: baton.wire.v1.PurgeSessions
+	(*BeginErasure)(nil),      // 228: baton.wire.v1.BeginErasure
+	(*SweepErasure)(nil),      // 229: baton.wire.v1.SweepErasure
+	(*Erasure)(nil),           // 230: baton.wire.v1.Erasure
+	(*ResolveDeadLetter)(nil), // 231: baton.wire.v1.ResolveDeadLetter
+	(*Suspects_Run)(nil),      // 232: baton.wire.v1.Suspects.Run
+	(Code)(0),                 // 233: baton.wire.v1.Code
+	(*Login)(nil),             // 234: baton.wire.v1.Login
+	(*StreamEnd)(nil),         // 235: baton.wire.v1.StreamEnd
+	(Permission)(0),           // 236: baton.wire.v1.Permission
 }
 var file_wire_log_proto_depIdxs = []int32{
 	15,  // 0: baton.wire.v1.Entry.commands:type_name -> baton.wire.v1.Command
@@ -21751,51 +21717,51 @@ var file_wire_log_proto_depIdxs = []int32{
 	105, // 19: baton.wire.v1.Command.read_marker:type_name -> baton.wire.v1.ReadMarker
 	106, // 20: baton.wire.v1.Command.locate:type_name -> baton.wire.v1.Locate
 	107, // 21: baton.wire.v1.Command.tick:type_name -> baton.wire.v1.Tick
-	113, // 22: baton.wire.v1.Command.start_job:type_name -> baton.wire.v1.StartJob
-	114, // 23: baton.wire.v1.Command.update_job:type_name -> baton.wire.v1.UpdateJob
-	115, // 24: baton.wire.v1.Command.end_job:type_name -> baton.wire.v1.EndJob
-	116, // 25: baton.wire.v1.Command.rotate_keys:type_name -> baton.wire.v1.RotateKeys
+	112, // 22: baton.wire.v1.Command.start_job:type_name -> baton.wire.v1.StartJob
+	113, // 23: baton.wire.v1.Command.update_job:type_name -> baton.wire.v1.UpdateJob
+	114, // 24: baton.wire.v1.Command.end_job:type_name -> baton.wire.v1.EndJob
+	115, // 25: baton.wire.v1.Command.rotate_keys:type_name -> baton.wire.v1.RotateKeys
 	22,  // 26: baton.wire.v1.Command.set_lease:type_name -> baton.wire.v1.SetLease
 	27,  // 27: baton.wire.v1.Command.remove_worker:type_name -> baton.wire.v1.RemoveWorker
-	117, // 28: baton.wire.v1.Command.make_join_token:type_name -> baton.wire.v1.MakeJoinToken
-	118, // 29: baton.wire.v1.Command.use_join_token:type_name -> baton.wire.v1.UseJoinToken
-	119, // 30: baton.wire.v1.Command.revoke_join_token:type_name -> baton.wire.v1.RevokeJoinToken
-	147, // 31: baton.wire.v1.Command.set_backup_policy:type_name -> baton.wire.v1.SetBackupPolicy
-	154, // 32: baton.wire.v1.Command.note_archive:type_name -> baton.wire.v1.NoteArchive
+	116, // 28: baton.wire.v1.Command.make_join_token:type_name -> baton.wire.v1.MakeJoinToken
+	117, // 29: baton.wire.v1.Command.use_join_token:type_name -> baton.wire.v1.UseJoinToken
+	118, // 30: baton.wire.v1.Command.revoke_join_token:type_name -> baton.wire.v1.RevokeJoinToken
+	146, // 31: baton.wire.v1.Command.set_backup_policy:type_name -> baton.wire.v1.SetBackupPolicy
+	153, // 32: baton.wire.v1.Command.note_archive:type_name -> baton.wire.v1.NoteArchive
 	92,  // 33: baton.wire.v1.Command.inherit:type_name -> baton.wire.v1.Inherit
-	120, // 34: baton.wire.v1.Command.key_write:type_name -> baton.wire.v1.KeyWrite
-	129, // 35: baton.wire.v1.Command.set_limits:type_name -> baton.wire.v1.SetLimits
-	135, // 36: baton.wire.v1.Command.note_act:type_name -> baton.wire.v1.NoteAct
-	167, // 37: baton.wire.v1.Command.raise_level:type_name -> baton.wire.v1.RaiseLevel
-	165, // 38: baton.wire.v1.Command.note_run:type_name -> baton.wire.v1.NoteRun
-	136, // 39: baton.wire.v1.Command.revoke:type_name -> baton.wire.v1.Revoke
-	163, // 40: baton.wire.v1.Command.lift_revocation:type_name -> baton.wire.v1.LiftRevocation
-	164, // 41: baton.wire.v1.Command.replace_secret:type_name -> baton.wire.v1.ReplaceSecret
+	119, // 34: baton.wire.v1.Command.key_write:type_name -> baton.wire.v1.KeyWrite
+	128, // 35: baton.wire.v1.Command.set_limits:type_name -> baton.wire.v1.SetLimits
+	134, // 36: baton.wire.v1.Command.note_act:type_name -> baton.wire.v1.NoteAct
+	166, // 37: baton.wire.v1.Command.raise_level:type_name -> baton.wire.v1.RaiseLevel
+	164, // 38: baton.wire.v1.Command.note_run:type_name -> baton.wire.v1.NoteRun
+	135, // 39: baton.wire.v1.Command.revoke:type_name -> baton.wire.v1.Revoke
+	162, // 40: baton.wire.v1.Command.lift_revocation:type_name -> baton.wire.v1.LiftRevocation
+	163, // 41: baton.wire.v1.Command.replace_secret:type_name -> baton.wire.v1.ReplaceSecret
 	100, // 42: baton.wire.v1.Command.move_idle:type_name -> baton.wire.v1.MoveIdle
 	108, // 43: baton.wire.v1.Command.sync_time:type_name -> baton.wire.v1.SyncTime
-	138, // 44: baton.wire.v1.Command.create_api_token:type_name -> baton.wire.v1.CreateAPIToken
-	162, // 45: baton.wire.v1.Command.revoke_api_token:type_name -> baton.wire.v1.RevokeAPIToken
-	210, // 46: baton.wire.v1.Command.add_cell:type_name -> baton.wire.v1.AddCell
-	211, // 47: baton.wire.v1.Command.set_cell_state:type_name -> baton.wire.v1.SetCellState
-	212, // 48: baton.wire.v1.Command.pause_handoffs:type_name -> baton.wire.v1.PauseHandoffs
-	213, // 49: baton.wire.v1.Command.retire_cell:type_name -> baton.wire.v1.RetireCell
-	214, // 50: baton.wire.v1.Command.remove_cell:type_name -> baton.wire.v1.RemoveCell
-	215, // 51: baton.wire.v1.Command.copy_roster:type_name -> baton.wire.v1.CopyRoster
-	216, // 52: baton.wire.v1.Command.expect_slots:type_name -> baton.wire.v1.ExpectSlots
-	217, // 53: baton.wire.v1.Command.offer_slots:type_name -> baton.wire.v1.OfferSlots
-	218, // 54: baton.wire.v1.Command.import_sessions:type_name -> baton.wire.v1.ImportSessions
-	219, // 55: baton.wire.v1.Command.cede_slots:type_name -> baton.wire.v1.CedeSlots
-	220, // 56: baton.wire.v1.Command.own_slots:type_name -> baton.wire.v1.OwnSlots
-	221, // 57: baton.wire.v1.Command.forget_slots:type_name -> baton.wire.v1.ForgetSlots
-	222, // 58: baton.wire.v1.Command.dispatch_messages:type_name -> baton.wire.v1.DispatchMessages
-	223, // 59: baton.wire.v1.Command.deliver_messages:type_name -> baton.wire.v1.DeliverMessages
-	224, // 60: baton.wire.v1.Command.settle_messages:type_name -> baton.wire.v1.SettleMessages
-	225, // 61: baton.wire.v1.Command.fence_cell:type_name -> baton.wire.v1.FenceCell
-	227, // 62: baton.wire.v1.Command.reconcile_cell:type_name -> baton.wire.v1.ReconcileCell
-	228, // 63: baton.wire.v1.Command.purge_sessions:type_name -> baton.wire.v1.PurgeSessions
+	137, // 44: baton.wire.v1.Command.create_api_token:type_name -> baton.wire.v1.CreateAPIToken
+	161, // 45: baton.wire.v1.Command.revoke_api_token:type_name -> baton.wire.v1.RevokeAPIToken
+	209, // 46: baton.wire.v1.Command.add_cell:type_name -> baton.wire.v1.AddCell
+	210, // 47: baton.wire.v1.Command.set_cell_state:type_name -> baton.wire.v1.SetCellState
+	211, // 48: baton.wire.v1.Command.pause_handoffs:type_name -> baton.wire.v1.PauseHandoffs
+	212, // 49: baton.wire.v1.Command.retire_cell:type_name -> baton.wire.v1.RetireCell
+	213, // 50: baton.wire.v1.Command.remove_cell:type_name -> baton.wire.v1.RemoveCell
+	214, // 51: baton.wire.v1.Command.copy_roster:type_name -> baton.wire.v1.CopyRoster
+	215, // 52: baton.wire.v1.Command.expect_slots:type_name -> baton.wire.v1.ExpectSlots
+	216, // 53: baton.wire.v1.Command.offer_slots:type_name -> baton.wire.v1.OfferSlots
+	217, // 54: baton.wire.v1.Command.import_sessions:type_name -> baton.wire.v1.ImportSessions
+	218, // 55: baton.wire.v1.Command.cede_slots:type_name -> baton.wire.v1.CedeSlots
+	219, // 56: baton.wire.v1.Command.own_slots:type_name -> baton.wire.v1.OwnSlots
+	220, // 57: baton.wire.v1.Command.forget_slots:type_name -> baton.wire.v1.ForgetSlots
+	221, // 58: baton.wire.v1.Command.dispatch_messages:type_name -> baton.wire.v1.DispatchMessages
+	222, // 59: baton.wire.v1.Command.deliver_messages:type_name -> baton.wire.v1.DeliverMessages
+	223, // 60: baton.wire.v1.Command.settle_messages:type_name -> baton.wire.v1.SettleMessages
+	224, // 61: baton.wire.v1.Command.fence_cell:type_name -> baton.wire.v1.FenceCell
+	226, // 62: baton.wire.v1.Command.reconcile_cell:type_name -> baton.wire.v1.ReconcileCell
+	227, // 63: baton.wire.v1.Command.purge_sessions:type_name -> baton.wire.v1.PurgeSessions
 	101, // 64: baton.wire.v1.Command.sleep:type_name -> baton.wire.v1.Sleep
-	207, // 65: baton.wire.v1.Command.export_unowned:type_name -> baton.wire.v1.ExportUnowned
-	206, // 66: baton.wire.v1.Command.copy_items:type_name -> baton.wire.v1.CopyItems
+	206, // 65: baton.wire.v1.Command.export_unowned:type_name -> baton.wire.v1.ExportUnowned
+	205, // 66: baton.wire.v1.Command.copy_items:type_name -> baton.wire.v1.CopyItems
 	102, // 67: baton.wire.v1.Command.report_disk:type_name -> baton.wire.v1.ReportDisk
 	104, // 68: baton.wire.v1.Command.report_apps:type_name -> baton.wire.v1.ReportApps
 	74,  // 69: baton.wire.v1.Command.close_unowned:type_name -> baton.wire.v1.CloseUnowned
@@ -21803,12 +21769,12 @@ var file_wire_log_proto_depIdxs = []int32{
 	85,  // 71: baton.wire.v1.Command.begin_restore:type_name -> baton.wire.v1.BeginRestore
 	86,  // 72: baton.wire.v1.Command.stage_restore:type_name -> baton.wire.v1.StageRestore
 	88,  // 73: baton.wire.v1.Command.end_restore:type_name -> baton.wire.v1.EndRestore
-	160, // 74: baton.wire.v1.Command.set_trust:type_name -> baton.wire.v1.SetTrust
-	229, // 75: baton.wire.v1.Command.begin_erasure:type_name -> baton.wire.v1.BeginErasure
-	230, // 76: baton.wire.v1.Command.sweep_erasure:type_name -> baton.wire.v1.SweepErasure
+	159, // 74: baton.wire.v1.Command.set_trust:type_name -> baton.wire.v1.SetTrust
+	228, // 75: baton.wire.v1.Command.begin_erasure:type_name -> baton.wire.v1.BeginErasure
+	229, // 76: baton.wire.v1.Command.sweep_erasure:type_name -> baton.wire.v1.SweepErasure
 	73,  // 77: baton.wire.v1.Command.renew_session:type_name -> baton.wire.v1.RenewSession
 	89,  // 78: baton.wire.v1.Command.record_refusal:type_name -> baton.wire.v1.RecordRefusal
-	232, // 79: baton.wire.v1.Command.resolve_dead_letter:type_name -> baton.wire.v1.ResolveDeadLetter
+	231, // 79: baton.wire.v1.Command.resolve_dead_letter:type_name -> baton.wire.v1.ResolveDeadLetter
 	75,  // 80: baton.wire.v1.Command.save_login:type_name -> baton.wire.v1.SaveLogin
 	78,  // 81: baton.wire.v1.Command.prolong_login:type_name -> baton.wire.v1.ProlongLogin
 	79,  // 82: baton.wire.v1.Command.end_login:type_name -> baton.wire.v1.EndLogin
@@ -21817,27 +21783,27 @@ var file_wire_log_proto_depIdxs = []int32{
 	81,  // 85: baton.wire.v1.Command.end_site_logins:type_name -> baton.wire.v1.EndSiteLogins
 	82,  // 86: baton.wire.v1.Command.reset_site:type_name -> baton.wire.v1.ResetSite
 	83,  // 87: baton.wire.v1.Command.check_import:type_name -> baton.wire.v1.CheckImport
-	234, // 88: baton.wire.v1.Result.code:type_name -> baton.wire.v1.Code
+	233, // 88: baton.wire.v1.Result.code:type_name -> baton.wire.v1.Code
 	39,  // 89: baton.wire.v1.Result.reply:type_name -> baton.wire.v1.Reply
-	181, // 90: baton.wire.v1.Result.row:type_name -> baton.wire.v1.SessionRow
-	182, // 91: baton.wire.v1.Result.migration:type_name -> baton.wire.v1.Migration
+	180, // 90: baton.wire.v1.Result.row:type_name -> baton.wire.v1.SessionRow
+	181, // 91: baton.wire.v1.Result.migration:type_name -> baton.wire.v1.Migration
 	16,  // 92: baton.wire.v1.Result.batch:type_name -> baton.wire.v1.Result
 	17,  // 93: baton.wire.v1.Result.location:type_name -> baton.wire.v1.Location
-	183, // 94: baton.wire.v1.Result.job:type_name -> baton.wire.v1.Job
-	123, // 95: baton.wire.v1.Result.keys:type_name -> baton.wire.v1.KeyAnswer
-	202, // 96: baton.wire.v1.Result.receipts:type_name -> baton.wire.v1.Receipt
+	182, // 94: baton.wire.v1.Result.job:type_name -> baton.wire.v1.Job
+	122, // 95: baton.wire.v1.Result.keys:type_name -> baton.wire.v1.KeyAnswer
+	201, // 96: baton.wire.v1.Result.receipts:type_name -> baton.wire.v1.Receipt
 	19,  // 97: baton.wire.v1.Location.owner:type_name -> baton.wire.v1.Owner
 	20,  // 98: baton.wire.v1.Location.endpoint:type_name -> baton.wire.v1.Endpoint
-	234, // 99: baton.wire.v1.Location.gone:type_name -> baton.wire.v1.Code
+	233, // 99: baton.wire.v1.Location.gone:type_name -> baton.wire.v1.Code
 	18,  // 100: baton.wire.v1.Location.expulsions:type_name -> baton.wire.v1.Expulsions
-	209, // 101: baton.wire.v1.InitCluster.cell:type_name -> baton.wire.v1.NewCell
+	208, // 101: baton.wire.v1.InitCluster.cell:type_name -> baton.wire.v1.NewCell
 	20,  // 102: baton.wire.v1.RegisterWorker.endpoint:type_name -> baton.wire.v1.Endpoint
 	24,  // 103: baton.wire.v1.RegisterWorker.place:type_name -> baton.wire.v1.Place
 	0,   // 104: baton.wire.v1.SetWorkerState.state:type_name -> baton.wire.v1.WorkerState
 	19,  // 105: baton.wire.v1.OpenSession.owner:type_name -> baton.wire.v1.Owner
 	90,  // 106: baton.wire.v1.OpenSession.keys:type_name -> baton.wire.v1.OpenKeys
 	19,  // 107: baton.wire.v1.Attach.owner:type_name -> baton.wire.v1.Owner
-	235, // 108: baton.wire.v1.Attach.login:type_name -> baton.wire.v1.Login
+	234, // 108: baton.wire.v1.Attach.login:type_name -> baton.wire.v1.Login
 	19,  // 109: baton.wire.v1.Detach.owner:type_name -> baton.wire.v1.Owner
 	19,  // 110: baton.wire.v1.Claim.owner:type_name -> baton.wire.v1.Owner
 	35,  // 111: baton.wire.v1.CollectionChange.items:type_name -> baton.wire.v1.ItemChange
@@ -21845,7 +21811,7 @@ var file_wire_log_proto_depIdxs = []int32{
 	59,  // 113: baton.wire.v1.Read.attempt:type_name -> baton.wire.v1.AttemptRef
 	32,  // 114: baton.wire.v1.Page.items:type_name -> baton.wire.v1.Change
 	33,  // 115: baton.wire.v1.Page.collections:type_name -> baton.wire.v1.Collection
-	234, // 116: baton.wire.v1.Reply.code:type_name -> baton.wire.v1.Code
+	233, // 116: baton.wire.v1.Reply.code:type_name -> baton.wire.v1.Code
 	19,  // 117: baton.wire.v1.Write.owner:type_name -> baton.wire.v1.Owner
 	46,  // 118: baton.wire.v1.Write.client:type_name -> baton.wire.v1.ClientOrigin
 	47,  // 119: baton.wire.v1.Write.node:type_name -> baton.wire.v1.NodeOrigin
@@ -21867,8 +21833,8 @@ var file_wire_log_proto_depIdxs = []int32{
 	40,  // 135: baton.wire.v1.NodeOrigin.record:type_name -> baton.wire.v1.KeyedCall
 	59,  // 136: baton.wire.v1.NodeOrigin.report:type_name -> baton.wire.v1.AttemptRef
 	55,  // 137: baton.wire.v1.TimerOrigin.id:type_name -> baton.wire.v1.TimerID
-	234, // 138: baton.wire.v1.Delivery.failure:type_name -> baton.wire.v1.Code
-	234, // 139: baton.wire.v1.Message.failure:type_name -> baton.wire.v1.Code
+	233, // 138: baton.wire.v1.Delivery.failure:type_name -> baton.wire.v1.Code
+	233, // 139: baton.wire.v1.Message.failure:type_name -> baton.wire.v1.Code
 	52,  // 140: baton.wire.v1.Message.open:type_name -> baton.wire.v1.MessageOpen
 	53,  // 141: baton.wire.v1.MemberChange.member:type_name -> baton.wire.v1.Member
 	1,   // 142: baton.wire.v1.TimerID.kind:type_name -> baton.wire.v1.TimerKind
@@ -21885,7 +21851,7 @@ var file_wire_log_proto_depIdxs = []int32{
 	61,  // 153: baton.wire.v1.TimerState.stream:type_name -> baton.wire.v1.StreamRecord
 	39,  // 154: baton.wire.v1.TimerState.result:type_name -> baton.wire.v1.Reply
 	62,  // 155: baton.wire.v1.TimerState.losses:type_name -> baton.wire.v1.TaskLosses
-	236, // 156: baton.wire.v1.StreamRecord.end:type_name -> baton.wire.v1.StreamEnd
+	235, // 156: baton.wire.v1.StreamRecord.end:type_name -> baton.wire.v1.StreamEnd
 	39,  // 157: baton.wire.v1.FailedWork.error:type_name -> baton.wire.v1.Reply
 	55,  // 158: baton.wire.v1.ResolveFailure.timer:type_name -> baton.wire.v1.TimerID
 	13,  // 159: baton.wire.v1.ResolveFailure.step:type_name -> baton.wire.v1.ResolveFailure.Step
@@ -21914,13 +21880,13 @@ var file_wire_log_proto_depIdxs = []int32{
 	57,  // 182: baton.wire.v1.RestorePage.timers:type_name -> baton.wire.v1.TimerChange
 	34,  // 183: baton.wire.v1.RestorePage.collection:type_name -> baton.wire.v1.CollectionChange
 	45,  // 184: baton.wire.v1.RestorePage.listing:type_name -> baton.wire.v1.Listing
-	186, // 185: baton.wire.v1.EndRestore.revocations:type_name -> baton.wire.v1.Revocation
+	185, // 185: baton.wire.v1.EndRestore.revocations:type_name -> baton.wire.v1.Revocation
 	40,  // 186: baton.wire.v1.RecordRefusal.key:type_name -> baton.wire.v1.KeyedCall
-	234, // 187: baton.wire.v1.RecordRefusal.code:type_name -> baton.wire.v1.Code
+	233, // 187: baton.wire.v1.RecordRefusal.code:type_name -> baton.wire.v1.Code
 	40,  // 188: baton.wire.v1.OpenKeys.own:type_name -> baton.wire.v1.KeyedCall
 	40,  // 189: baton.wire.v1.OpenKeys.call:type_name -> baton.wire.v1.KeyedCall
 	19,  // 190: baton.wire.v1.Assign.owner:type_name -> baton.wire.v1.Owner
-	112, // 191: baton.wire.v1.Inherit.sessions:type_name -> baton.wire.v1.PlannedMove
+	111, // 191: baton.wire.v1.Inherit.sessions:type_name -> baton.wire.v1.PlannedMove
 	19,  // 192: baton.wire.v1.Inherit.new_owners:type_name -> baton.wire.v1.Owner
 	19,  // 193: baton.wire.v1.BeginMigration.source:type_name -> baton.wire.v1.Owner
 	19,  // 194: baton.wire.v1.BeginMigration.target:type_name -> baton.wire.v1.Owner
@@ -21928,7 +21894,7 @@ var file_wire_log_proto_depIdxs = []int32{
 	95,  // 196: baton.wire.v1.BeginMigration.metadata:type_name -> baton.wire.v1.Label
 	97,  // 197: baton.wire.v1.CommitPivot.batch:type_name -> baton.wire.v1.BatchedPivot
 	19,  // 198: baton.wire.v1.MoveIdle.source:type_name -> baton.wire.v1.Owner
-	112, // 199: baton.wire.v1.MoveIdle.moves:type_name -> baton.wire.v1.PlannedMove
+	111, // 199: baton.wire.v1.MoveIdle.moves:type_name -> baton.wire.v1.PlannedMove
 	19,  // 200: baton.wire.v1.MoveIdle.targets:type_name -> baton.wire.v1.Owner
 	19,  // 201: baton.wire.v1.Sleep.owner:type_name -> baton.wire.v1.Owner
 	19,  // 202: baton.wire.v1.ReportDisk.owner:type_name -> baton.wire.v1.Owner
@@ -21937,178 +21903,177 @@ var file_wire_log_proto_depIdxs = []int32{
 	19,  // 205: baton.wire.v1.ReadMarker.owner:type_name -> baton.wire.v1.Owner
 	4,   // 206: baton.wire.v1.SyncTime.decision:type_name -> baton.wire.v1.JumpDecision
 	3,   // 207: baton.wire.v1.SyncTime.wait:type_name -> baton.wire.v1.JumpWait
-	109, // 208: baton.wire.v1.SyncTime.steps:type_name -> baton.wire.v1.ClockSteps
-	110, // 209: baton.wire.v1.ClockSteps.back:type_name -> baton.wire.v1.StepBack
-	5,   // 210: baton.wire.v1.StartJob.kind:type_name -> baton.wire.v1.JobKind
-	112, // 211: baton.wire.v1.StartJob.plan:type_name -> baton.wire.v1.PlannedMove
-	19,  // 212: baton.wire.v1.StartJob.targets:type_name -> baton.wire.v1.Owner
-	111, // 213: baton.wire.v1.StartJob.pace:type_name -> baton.wire.v1.Pace
-	7,   // 214: baton.wire.v1.StartJob.placement:type_name -> baton.wire.v1.Placement
-	6,   // 215: baton.wire.v1.UpdateJob.state:type_name -> baton.wire.v1.JobState
-	111, // 216: baton.wire.v1.UpdateJob.pace:type_name -> baton.wire.v1.Pace
-	6,   // 217: baton.wire.v1.EndJob.state:type_name -> baton.wire.v1.JobState
-	234, // 218: baton.wire.v1.EndJob.code:type_name -> baton.wire.v1.Code
-	139, // 219: baton.wire.v1.MakeJoinToken.maker:type_name -> baton.wire.v1.Maker
-	121, // 220: baton.wire.v1.KeyWrite.ops:type_name -> baton.wire.v1.KeyOp
-	9,   // 221: baton.wire.v1.KeyOp.kind:type_name -> baton.wire.v1.KeyOpKind
-	234, // 222: baton.wire.v1.KeyReply.code:type_name -> baton.wire.v1.Code
-	122, // 223: baton.wire.v1.KeyReply.items:type_name -> baton.wire.v1.KeyReply
-	122, // 224: baton.wire.v1.KeyAnswer.replies:type_name -> baton.wire.v1.KeyReply
-	126, // 225: baton.wire.v1.KeyHistory.removals:type_name -> baton.wire.v1.KeyRemoval
-	128, // 226: baton.wire.v1.KeyWriter.answers:type_name -> baton.wire.v1.KeyAnswered
-	123, // 227: baton.wire.v1.KeyAnswered.answer:type_name -> baton.wire.v1.KeyAnswer
-	133, // 228: baton.wire.v1.SetLimits.identity_quota:type_name -> baton.wire.v1.Quota
-	133, // 229: baton.wire.v1.SetLimits.address_quota:type_name -> baton.wire.v1.Quota
-	134, // 230: baton.wire.v1.SetLimits.key_quota:type_name -> baton.wire.v1.KeyQuota
-	132, // 231: baton.wire.v1.SetLimits.tuning:type_name -> baton.wire.v1.Tuning
-	130, // 232: baton.wire.v1.SetLimits.access:type_name -> baton.wire.v1.AccessRules
-	139, // 233: baton.wire.v1.SetLimits.maker:type_name -> baton.wire.v1.Maker
-	131, // 234: baton.wire.v1.AccessRules.rules:type_name -> baton.wire.v1.AccessRule
-	10,  // 235: baton.wire.v1.APIToken.role:type_name -> baton.wire.v1.TokenRole
-	237, // 236: baton.wire.v1.APIToken.permission:type_name -> baton.wire.v1.Permission
-	133, // 237: baton.wire.v1.APIToken.quota:type_name -> baton.wire.v1.Quota
-	137, // 238: baton.wire.v1.CreateAPIToken.token:type_name -> baton.wire.v1.APIToken
-	139, // 239: baton.wire.v1.CreateAPIToken.maker:type_name -> baton.wire.v1.Maker
-	141, // 240: baton.wire.v1.Trust.credentials:type_name -> baton.wire.v1.Credential
-	142, // 241: baton.wire.v1.Trust.succession:type_name -> baton.wire.v1.Succession
-	143, // 242: baton.wire.v1.Succession.sealed:type_name -> baton.wire.v1.SealedKeys
-	145, // 243: baton.wire.v1.BackupPolicy.makers:type_name -> baton.wire.v1.BackupMakers
-	146, // 244: baton.wire.v1.BackupPolicy.pause:type_name -> baton.wire.v1.BackupPause
-	144, // 245: baton.wire.v1.SetBackupPolicy.policy:type_name -> baton.wire.v1.BackupPolicy
-	139, // 246: baton.wire.v1.SetBackupPolicy.maker:type_name -> baton.wire.v1.Maker
-	149, // 247: baton.wire.v1.ArchiveProgress.manifest:type_name -> baton.wire.v1.ArchiveManifest
-	155, // 248: baton.wire.v1.ArchiveProgress.foreign:type_name -> baton.wire.v1.ArchivedFile
-	155, // 249: baton.wire.v1.ArchiveManifest.bases:type_name -> baton.wire.v1.ArchivedFile
-	155, // 250: baton.wire.v1.ArchiveManifest.runs:type_name -> baton.wire.v1.ArchivedFile
-	150, // 251: baton.wire.v1.ArchiveManifest.losses:type_name -> baton.wire.v1.ArchiveSpan
-	151, // 252: baton.wire.v1.ArchiveManifest.clock:type_name -> baton.wire.v1.ArchiveClock
-	152, // 253: baton.wire.v1.ArchiveClock.doubts:type_name -> baton.wire.v1.TimeDoubt
-	152, // 254: baton.wire.v1.ArchiveClock.open:type_name -> baton.wire.v1.TimeDoubt
-	150, // 255: baton.wire.v1.ArchiveInspection.losses:type_name -> baton.wire.v1.ArchiveSpan
-	155, // 256: baton.wire.v1.NoteArchive.segment:type_name -> baton.wire.v1.ArchivedFile
-	155, // 257: baton.wire.v1.NoteArchive.base:type_name -> baton.wire.v1.ArchivedFile
-	149, // 258: baton.wire.v1.NoteArchive.manifest:type_name -> baton.wire.v1.ArchiveManifest
-	153, // 259: baton.wire.v1.NoteArchive.inspection:type_name -> baton.wire.v1.ArchiveInspection
-	155, // 260: baton.wire.v1.NoteArchive.foreign:type_name -> baton.wire.v1.ArchivedFile
-	157, // 261: baton.wire.v1.SegmentRecord.begin:type_name -> baton.wire.v1.SegmentBegin
-	158, // 262: baton.wire.v1.SegmentRecord.entry:type_name -> baton.wire.v1.SegmentEntry
-	159, // 263: baton.wire.v1.SegmentRecord.end:type_name -> baton.wire.v1.SegmentEnd
-	140, // 264: baton.wire.v1.SetTrust.trust:type_name -> baton.wire.v1.Trust
-	161, // 265: baton.wire.v1.SetTrust.lock_out:type_name -> baton.wire.v1.LockOut
-	116, // 266: baton.wire.v1.LockOut.keys:type_name -> baton.wire.v1.RotateKeys
-	130, // 267: baton.wire.v1.LockOut.access:type_name -> baton.wire.v1.AccessRules
-	19,  // 268: baton.wire.v1.NoteRun.owner:type_name -> baton.wire.v1.Owner
-	233, // 269: baton.wire.v1.Suspects.runs:type_name -> baton.wire.v1.Suspects.Run
-	19,  // 270: baton.wire.v1.ClusterRow.low_disks:type_name -> baton.wire.v1.Owner
-	174, // 271: baton.wire.v1.ClusterRow.keys:type_name -> baton.wire.v1.KeyGeneration
-	171, // 272: baton.wire.v1.ClusterRow.acts:type_name -> baton.wire.v1.OperatorAct
-	133, // 273: baton.wire.v1.ClusterRow.identity_quota:type_name -> baton.wire.v1.Quota
-	133, // 274: baton.wire.v1.ClusterRow.address_quota:type_name -> baton.wire.v1.Quota
-	169, // 275: baton.wire.v1.ClusterRow.wall_clock:type_name -> baton.wire.v1.WallClock
-	132, // 276: baton.wire.v1.ClusterRow.tuning:type_name -> baton.wire.v1.Tuning
-	130, // 277: baton.wire.v1.ClusterRow.access:type_name -> baton.wire.v1.AccessRules
-	170, // 278: baton.wire.v1.WallClock.jumps:type_name -> baton.wire.v1.TimeJump
-	3,   // 279: baton.wire.v1.WallClock.wait:type_name -> baton.wire.v1.JumpWait
-	109, // 280: baton.wire.v1.WallClock.steps:type_name -> baton.wire.v1.ClockSteps
-	173, // 281: baton.wire.v1.JoinToken.uses:type_name -> baton.wire.v1.JoinTokenUse
-	20,  // 282: baton.wire.v1.WorkerRow.endpoint:type_name -> baton.wire.v1.Endpoint
-	0,   // 283: baton.wire.v1.WorkerRow.state:type_name -> baton.wire.v1.WorkerState
-	24,  // 284: baton.wire.v1.WorkerRow.place:type_name -> baton.wire.v1.Place
-	39,  // 285: baton.wire.v1.CachedReply.reply:type_name -> baton.wire.v1.Reply
-	177, // 286: baton.wire.v1.ClientWindow.replies:type_name -> baton.wire.v1.CachedReply
-	19,  // 287: baton.wire.v1.OwnerChange.owner:type_name -> baton.wire.v1.Owner
-	19,  // 288: baton.wire.v1.SessionRow.owner:type_name -> baton.wire.v1.Owner
-	176, // 289: baton.wire.v1.SessionRow.attachments:type_name -> baton.wire.v1.Attachment
-	32,  // 290: baton.wire.v1.SessionRow.state:type_name -> baton.wire.v1.Change
-	178, // 291: baton.wire.v1.SessionRow.clients:type_name -> baton.wire.v1.ClientWindow
-	179, // 292: baton.wire.v1.SessionRow.outbox:type_name -> baton.wire.v1.Push
-	180, // 293: baton.wire.v1.SessionRow.history:type_name -> baton.wire.v1.OwnerChange
-	56,  // 294: baton.wire.v1.SessionRow.timers:type_name -> baton.wire.v1.Timer
-	53,  // 295: baton.wire.v1.SessionRow.members:type_name -> baton.wire.v1.Member
-	18,  // 296: baton.wire.v1.SessionRow.expulsions:type_name -> baton.wire.v1.Expulsions
-	45,  // 297: baton.wire.v1.SessionRow.listing:type_name -> baton.wire.v1.Listing
-	33,  // 298: baton.wire.v1.SessionRow.collections:type_name -> baton.wire.v1.Collection
-	19,  // 299: baton.wire.v1.Migration.source:type_name -> baton.wire.v1.Owner
-	19,  // 300: baton.wire.v1.Migration.target:type_name -> baton.wire.v1.Owner
-	11,  // 301: baton.wire.v1.Migration.phase:type_name -> baton.wire.v1.Phase
-	2,   // 302: baton.wire.v1.Migration.reason:type_name -> baton.wire.v1.Reason
-	95,  // 303: baton.wire.v1.Migration.metadata:type_name -> baton.wire.v1.Label
-	5,   // 304: baton.wire.v1.Job.kind:type_name -> baton.wire.v1.JobKind
-	6,   // 305: baton.wire.v1.Job.state:type_name -> baton.wire.v1.JobState
-	111, // 306: baton.wire.v1.Job.pace:type_name -> baton.wire.v1.Pace
-	7,   // 307: baton.wire.v1.Job.placement:type_name -> baton.wire.v1.Placement
-	234, // 308: baton.wire.v1.Job.code:type_name -> baton.wire.v1.Code
-	184, // 309: baton.wire.v1.Job.pauses:type_name -> baton.wire.v1.PauseBucket
-	112, // 310: baton.wire.v1.Job.plan:type_name -> baton.wire.v1.PlannedMove
-	19,  // 311: baton.wire.v1.Job.targets:type_name -> baton.wire.v1.Owner
-	234, // 312: baton.wire.v1.Closed.why:type_name -> baton.wire.v1.Code
-	189, // 313: baton.wire.v1.SnapshotRecord.begin:type_name -> baton.wire.v1.SnapshotBegin
-	187, // 314: baton.wire.v1.SnapshotRecord.row:type_name -> baton.wire.v1.Row
-	134, // 315: baton.wire.v1.SnapshotRecord.key_quota:type_name -> baton.wire.v1.KeyQuota
-	127, // 316: baton.wire.v1.SnapshotRecord.key_writer:type_name -> baton.wire.v1.KeyWriter
-	125, // 317: baton.wire.v1.SnapshotRecord.key_history:type_name -> baton.wire.v1.KeyHistory
-	124, // 318: baton.wire.v1.SnapshotRecord.key:type_name -> baton.wire.v1.KeyRow
-	190, // 319: baton.wire.v1.SnapshotRecord.end:type_name -> baton.wire.v1.SnapshotEnd
-	12,  // 320: baton.wire.v1.CellMember.state:type_name -> baton.wire.v1.CellState
-	193, // 321: baton.wire.v1.CellList.members:type_name -> baton.wire.v1.CellMember
-	191, // 322: baton.wire.v1.CellRecord.slots:type_name -> baton.wire.v1.SlotRange
-	192, // 323: baton.wire.v1.CellRecord.outgoing:type_name -> baton.wire.v1.Handoff
-	192, // 324: baton.wire.v1.CellRecord.incoming:type_name -> baton.wire.v1.Handoff
-	194, // 325: baton.wire.v1.CellRecord.cells:type_name -> baton.wire.v1.CellList
-	191, // 326: baton.wire.v1.CellRecord.given:type_name -> baton.wire.v1.SlotRange
-	200, // 327: baton.wire.v1.CellRecord.received:type_name -> baton.wire.v1.CellLink
-	175, // 328: baton.wire.v1.CellRecord.workers:type_name -> baton.wire.v1.WorkerRow
-	196, // 329: baton.wire.v1.CellRecord.settings:type_name -> baton.wire.v1.Settings
-	174, // 330: baton.wire.v1.Settings.keys:type_name -> baton.wire.v1.KeyGeneration
-	137, // 331: baton.wire.v1.Settings.api_tokens:type_name -> baton.wire.v1.APIToken
-	140, // 332: baton.wire.v1.Settings.trust:type_name -> baton.wire.v1.Trust
-	133, // 333: baton.wire.v1.Settings.identity_quota:type_name -> baton.wire.v1.Quota
-	133, // 334: baton.wire.v1.Settings.address_quota:type_name -> baton.wire.v1.Quota
-	134, // 335: baton.wire.v1.Settings.key_quotas:type_name -> baton.wire.v1.KeyQuota
-	132, // 336: baton.wire.v1.Settings.tuning:type_name -> baton.wire.v1.Tuning
-	130, // 337: baton.wire.v1.Settings.access:type_name -> baton.wire.v1.AccessRules
-	144, // 338: baton.wire.v1.Settings.backup_policy:type_name -> baton.wire.v1.BackupPolicy
-	186, // 339: baton.wire.v1.RevocationRange.revocations:type_name -> baton.wire.v1.Revocation
-	195, // 340: baton.wire.v1.CellRow.record:type_name -> baton.wire.v1.CellRecord
-	220, // 341: baton.wire.v1.CellRow.ceded:type_name -> baton.wire.v1.OwnSlots
-	199, // 342: baton.wire.v1.CellRow.recovery:type_name -> baton.wire.v1.CellRecovery
-	201, // 343: baton.wire.v1.CellLink.batch:type_name -> baton.wire.v1.MessageRef
-	202, // 344: baton.wire.v1.CellLink.receipts:type_name -> baton.wire.v1.Receipt
-	234, // 345: baton.wire.v1.Receipt.code:type_name -> baton.wire.v1.Code
-	51,  // 346: baton.wire.v1.Parcel.inbox:type_name -> baton.wire.v1.Message
-	51,  // 347: baton.wire.v1.Parcel.outgoing:type_name -> baton.wire.v1.Message
-	186, // 348: baton.wire.v1.Parcel.revocations:type_name -> baton.wire.v1.Revocation
-	19,  // 349: baton.wire.v1.Parcel.target:type_name -> baton.wire.v1.Owner
-	187, // 350: baton.wire.v1.ParcelPage.rows:type_name -> baton.wire.v1.Row
-	187, // 351: baton.wire.v1.ItemPiece.rows:type_name -> baton.wire.v1.Row
-	192, // 352: baton.wire.v1.CopyItems.handoff:type_name -> baton.wire.v1.Handoff
-	192, // 353: baton.wire.v1.ExportUnowned.handoff:type_name -> baton.wire.v1.Handoff
-	12,  // 354: baton.wire.v1.SetCellState.state:type_name -> baton.wire.v1.CellState
-	195, // 355: baton.wire.v1.CopyRoster.records:type_name -> baton.wire.v1.CellRecord
-	197, // 356: baton.wire.v1.CopyRoster.revocations:type_name -> baton.wire.v1.RevocationRange
-	192, // 357: baton.wire.v1.ExpectSlots.handoff:type_name -> baton.wire.v1.Handoff
-	192, // 358: baton.wire.v1.OfferSlots.handoff:type_name -> baton.wire.v1.Handoff
-	192, // 359: baton.wire.v1.ImportSessions.handoff:type_name -> baton.wire.v1.Handoff
-	208, // 360: baton.wire.v1.ImportSessions.roster:type_name -> baton.wire.v1.CellVersion
-	203, // 361: baton.wire.v1.ImportSessions.parcels:type_name -> baton.wire.v1.Parcel
-	204, // 362: baton.wire.v1.ImportSessions.pages:type_name -> baton.wire.v1.ParcelPage
-	187, // 363: baton.wire.v1.ImportSessions.rows:type_name -> baton.wire.v1.Row
-	186, // 364: baton.wire.v1.ImportSessions.revocations:type_name -> baton.wire.v1.Revocation
-	205, // 365: baton.wire.v1.ImportSessions.pieces:type_name -> baton.wire.v1.ItemPiece
-	192, // 366: baton.wire.v1.CedeSlots.handoff:type_name -> baton.wire.v1.Handoff
-	192, // 367: baton.wire.v1.OwnSlots.handoff:type_name -> baton.wire.v1.Handoff
-	192, // 368: baton.wire.v1.ForgetSlots.handoff:type_name -> baton.wire.v1.Handoff
-	51,  // 369: baton.wire.v1.DeliverMessages.messages:type_name -> baton.wire.v1.Message
-	202, // 370: baton.wire.v1.SettleMessages.receipts:type_name -> baton.wire.v1.Receipt
-	195, // 371: baton.wire.v1.CellReport.record:type_name -> baton.wire.v1.CellRecord
-	200, // 372: baton.wire.v1.CellReport.link:type_name -> baton.wire.v1.CellLink
-	226, // 373: baton.wire.v1.ReconcileCell.reports:type_name -> baton.wire.v1.CellReport
-	195, // 374: baton.wire.v1.ReconcileCell.former:type_name -> baton.wire.v1.CellRecord
-	375, // [375:375] is the sub-list for method output_type
-	375, // [375:375] is the sub-list for method input_type
-	375, // [375:375] is the sub-list for extension type_name
-	375, // [375:375] is the sub-list for extension extendee
-	0,   // [0:375] is the sub-list for field type_name
+	109, // 208: baton.wire.v1.SyncTime.clocks:type_name -> baton.wire.v1.VoterClock
+	5,   // 209: baton.wire.v1.StartJob.kind:type_name -> baton.wire.v1.JobKind
+	111, // 210: baton.wire.v1.StartJob.plan:type_name -> baton.wire.v1.PlannedMove
+	19,  // 211: baton.wire.v1.StartJob.targets:type_name -> baton.wire.v1.Owner
+	110, // 212: baton.wire.v1.StartJob.pace:type_name -> baton.wire.v1.Pace
+	7,   // 213: baton.wire.v1.StartJob.placement:type_name -> baton.wire.v1.Placement
+	6,   // 214: baton.wire.v1.UpdateJob.state:type_name -> baton.wire.v1.JobState
+	110, // 215: baton.wire.v1.UpdateJob.pace:type_name -> baton.wire.v1.Pace
+	6,   // 216: baton.wire.v1.EndJob.state:type_name -> baton.wire.v1.JobState
+	233, // 217: baton.wire.v1.EndJob.code:type_name -> baton.wire.v1.Code
+	138, // 218: baton.wire.v1.MakeJoinToken.maker:type_name -> baton.wire.v1.Maker
+	120, // 219: baton.wire.v1.KeyWrite.ops:type_name -> baton.wire.v1.KeyOp
+	9,   // 220: baton.wire.v1.KeyOp.kind:type_name -> baton.wire.v1.KeyOpKind
+	233, // 221: baton.wire.v1.KeyReply.code:type_name -> baton.wire.v1.Code
+	121, // 222: baton.wire.v1.KeyReply.items:type_name -> baton.wire.v1.KeyReply
+	121, // 223: baton.wire.v1.KeyAnswer.replies:type_name -> baton.wire.v1.KeyReply
+	125, // 224: baton.wire.v1.KeyHistory.removals:type_name -> baton.wire.v1.KeyRemoval
+	127, // 225: baton.wire.v1.KeyWriter.answers:type_name -> baton.wire.v1.KeyAnswered
+	122, // 226: baton.wire.v1.KeyAnswered.answer:type_name -> baton.wire.v1.KeyAnswer
+	132, // 227: baton.wire.v1.SetLimits.identity_quota:type_name -> baton.wire.v1.Quota
+	132, // 228: baton.wire.v1.SetLimits.address_quota:type_name -> baton.wire.v1.Quota
+	133, // 229: baton.wire.v1.SetLimits.key_quota:type_name -> baton.wire.v1.KeyQuota
+	131, // 230: baton.wire.v1.SetLimits.tuning:type_name -> baton.wire.v1.Tuning
+	129, // 231: baton.wire.v1.SetLimits.access:type_name -> baton.wire.v1.AccessRules
+	138, // 232: baton.wire.v1.SetLimits.maker:type_name -> baton.wire.v1.Maker
+	130, // 233: baton.wire.v1.AccessRules.rules:type_name -> baton.wire.v1.AccessRule
+	10,  // 234: baton.wire.v1.APIToken.role:type_name -> baton.wire.v1.TokenRole
+	236, // 235: baton.wire.v1.APIToken.permission:type_name -> baton.wire.v1.Permission
+	132, // 236: baton.wire.v1.APIToken.quota:type_name -> baton.wire.v1.Quota
+	136, // 237: baton.wire.v1.CreateAPIToken.token:type_name -> baton.wire.v1.APIToken
+	138, // 238: baton.wire.v1.CreateAPIToken.maker:type_name -> baton.wire.v1.Maker
+	140, // 239: baton.wire.v1.Trust.credentials:type_name -> baton.wire.v1.Credential
+	141, // 240: baton.wire.v1.Trust.succession:type_name -> baton.wire.v1.Succession
+	142, // 241: baton.wire.v1.Succession.sealed:type_name -> baton.wire.v1.SealedKeys
+	144, // 242: baton.wire.v1.BackupPolicy.makers:type_name -> baton.wire.v1.BackupMakers
+	145, // 243: baton.wire.v1.BackupPolicy.pause:type_name -> baton.wire.v1.BackupPause
+	143, // 244: baton.wire.v1.SetBackupPolicy.policy:type_name -> baton.wire.v1.BackupPolicy
+	138, // 245: baton.wire.v1.SetBackupPolicy.maker:type_name -> baton.wire.v1.Maker
+	148, // 246: baton.wire.v1.ArchiveProgress.manifest:type_name -> baton.wire.v1.ArchiveManifest
+	154, // 247: baton.wire.v1.ArchiveProgress.foreign:type_name -> baton.wire.v1.ArchivedFile
+	154, // 248: baton.wire.v1.ArchiveManifest.bases:type_name -> baton.wire.v1.ArchivedFile
+	154, // 249: baton.wire.v1.ArchiveManifest.runs:type_name -> baton.wire.v1.ArchivedFile
+	149, // 250: baton.wire.v1.ArchiveManifest.losses:type_name -> baton.wire.v1.ArchiveSpan
+	150, // 251: baton.wire.v1.ArchiveManifest.clock:type_name -> baton.wire.v1.ArchiveClock
+	151, // 252: baton.wire.v1.ArchiveClock.doubts:type_name -> baton.wire.v1.TimeDoubt
+	151, // 253: baton.wire.v1.ArchiveClock.open:type_name -> baton.wire.v1.TimeDoubt
+	149, // 254: baton.wire.v1.ArchiveInspection.losses:type_name -> baton.wire.v1.ArchiveSpan
+	154, // 255: baton.wire.v1.NoteArchive.segment:type_name -> baton.wire.v1.ArchivedFile
+	154, // 256: baton.wire.v1.NoteArchive.base:type_name -> baton.wire.v1.ArchivedFile
+	148, // 257: baton.wire.v1.NoteArchive.manifest:type_name -> baton.wire.v1.ArchiveManifest
+	152, // 258: baton.wire.v1.NoteArchive.inspection:type_name -> baton.wire.v1.ArchiveInspection
+	154, // 259: baton.wire.v1.NoteArchive.foreign:type_name -> baton.wire.v1.ArchivedFile
+	156, // 260: baton.wire.v1.SegmentRecord.begin:type_name -> baton.wire.v1.SegmentBegin
+	157, // 261: baton.wire.v1.SegmentRecord.entry:type_name -> baton.wire.v1.SegmentEntry
+	158, // 262: baton.wire.v1.SegmentRecord.end:type_name -> baton.wire.v1.SegmentEnd
+	139, // 263: baton.wire.v1.SetTrust.trust:type_name -> baton.wire.v1.Trust
+	160, // 264: baton.wire.v1.SetTrust.lock_out:type_name -> baton.wire.v1.LockOut
+	115, // 265: baton.wire.v1.LockOut.keys:type_name -> baton.wire.v1.RotateKeys
+	129, // 266: baton.wire.v1.LockOut.access:type_name -> baton.wire.v1.AccessRules
+	19,  // 267: baton.wire.v1.NoteRun.owner:type_name -> baton.wire.v1.Owner
+	232, // 268: baton.wire.v1.Suspects.runs:type_name -> baton.wire.v1.Suspects.Run
+	19,  // 269: baton.wire.v1.ClusterRow.low_disks:type_name -> baton.wire.v1.Owner
+	173, // 270: baton.wire.v1.ClusterRow.keys:type_name -> baton.wire.v1.KeyGeneration
+	170, // 271: baton.wire.v1.ClusterRow.acts:type_name -> baton.wire.v1.OperatorAct
+	132, // 272: baton.wire.v1.ClusterRow.identity_quota:type_name -> baton.wire.v1.Quota
+	132, // 273: baton.wire.v1.ClusterRow.address_quota:type_name -> baton.wire.v1.Quota
+	168, // 274: baton.wire.v1.ClusterRow.wall_clock:type_name -> baton.wire.v1.WallClock
+	131, // 275: baton.wire.v1.ClusterRow.tuning:type_name -> baton.wire.v1.Tuning
+	129, // 276: baton.wire.v1.ClusterRow.access:type_name -> baton.wire.v1.AccessRules
+	169, // 277: baton.wire.v1.WallClock.jumps:type_name -> baton.wire.v1.TimeJump
+	3,   // 278: baton.wire.v1.WallClock.wait:type_name -> baton.wire.v1.JumpWait
+	109, // 279: baton.wire.v1.WallClock.clocks:type_name -> baton.wire.v1.VoterClock
+	172, // 280: baton.wire.v1.JoinToken.uses:type_name -> baton.wire.v1.JoinTokenUse
+	20,  // 281: baton.wire.v1.WorkerRow.endpoint:type_name -> baton.wire.v1.Endpoint
+	0,   // 282: baton.wire.v1.WorkerRow.state:type_name -> baton.wire.v1.WorkerState
+	24,  // 283: baton.wire.v1.WorkerRow.place:type_name -> baton.wire.v1.Place
+	39,  // 284: baton.wire.v1.CachedReply.reply:type_name -> baton.wire.v1.Reply
+	176, // 285: baton.wire.v1.ClientWindow.replies:type_name -> baton.wire.v1.CachedReply
+	19,  // 286: baton.wire.v1.OwnerChange.owner:type_name -> baton.wire.v1.Owner
+	19,  // 287: baton.wire.v1.SessionRow.owner:type_name -> baton.wire.v1.Owner
+	175, // 288: baton.wire.v1.SessionRow.attachments:type_name -> baton.wire.v1.Attachment
+	32,  // 289: baton.wire.v1.SessionRow.state:type_name -> baton.wire.v1.Change
+	177, // 290: baton.wire.v1.SessionRow.clients:type_name -> baton.wire.v1.ClientWindow
+	178, // 291: baton.wire.v1.SessionRow.outbox:type_name -> baton.wire.v1.Push
+	179, // 292: baton.wire.v1.SessionRow.history:type_name -> baton.wire.v1.OwnerChange
+	56,  // 293: baton.wire.v1.SessionRow.timers:type_name -> baton.wire.v1.Timer
+	53,  // 294: baton.wire.v1.SessionRow.members:type_name -> baton.wire.v1.Member
+	18,  // 295: baton.wire.v1.SessionRow.expulsions:type_name -> baton.wire.v1.Expulsions
+	45,  // 296: baton.wire.v1.SessionRow.listing:type_name -> baton.wire.v1.Listing
+	33,  // 297: baton.wire.v1.SessionRow.collections:type_name -> baton.wire.v1.Collection
+	19,  // 298: baton.wire.v1.Migration.source:type_name -> baton.wire.v1.Owner
+	19,  // 299: baton.wire.v1.Migration.target:type_name -> baton.wire.v1.Owner
+	11,  // 300: baton.wire.v1.Migration.phase:type_name -> baton.wire.v1.Phase
+	2,   // 301: baton.wire.v1.Migration.reason:type_name -> baton.wire.v1.Reason
+	95,  // 302: baton.wire.v1.Migration.metadata:type_name -> baton.wire.v1.Label
+	5,   // 303: baton.wire.v1.Job.kind:type_name -> baton.wire.v1.JobKind
+	6,   // 304: baton.wire.v1.Job.state:type_name -> baton.wire.v1.JobState
+	110, // 305: baton.wire.v1.Job.pace:type_name -> baton.wire.v1.Pace
+	7,   // 306: baton.wire.v1.Job.placement:type_name -> baton.wire.v1.Placement
+	233, // 307: baton.wire.v1.Job.code:type_name -> baton.wire.v1.Code
+	183, // 308: baton.wire.v1.Job.pauses:type_name -> baton.wire.v1.PauseBucket
+	111, // 309: baton.wire.v1.Job.plan:type_name -> baton.wire.v1.PlannedMove
+	19,  // 310: baton.wire.v1.Job.targets:type_name -> baton.wire.v1.Owner
+	233, // 311: baton.wire.v1.Closed.why:type_name -> baton.wire.v1.Code
+	188, // 312: baton.wire.v1.SnapshotRecord.begin:type_name -> baton.wire.v1.SnapshotBegin
+	186, // 313: baton.wire.v1.SnapshotRecord.row:type_name -> baton.wire.v1.Row
+	133, // 314: baton.wire.v1.SnapshotRecord.key_quota:type_name -> baton.wire.v1.KeyQuota
+	126, // 315: baton.wire.v1.SnapshotRecord.key_writer:type_name -> baton.wire.v1.KeyWriter
+	124, // 316: baton.wire.v1.SnapshotRecord.key_history:type_name -> baton.wire.v1.KeyHistory
+	123, // 317: baton.wire.v1.SnapshotRecord.key:type_name -> baton.wire.v1.KeyRow
+	189, // 318: baton.wire.v1.SnapshotRecord.end:type_name -> baton.wire.v1.SnapshotEnd
+	12,  // 319: baton.wire.v1.CellMember.state:type_name -> baton.wire.v1.CellState
+	192, // 320: baton.wire.v1.CellList.members:type_name -> baton.wire.v1.CellMember
+	190, // 321: baton.wire.v1.CellRecord.slots:type_name -> baton.wire.v1.SlotRange
+	191, // 322: baton.wire.v1.CellRecord.outgoing:type_name -> baton.wire.v1.Handoff
+	191, // 323: baton.wire.v1.CellRecord.incoming:type_name -> baton.wire.v1.Handoff
+	193, // 324: baton.wire.v1.CellRecord.cells:type_name -> baton.wire.v1.CellList
+	190, // 325: baton.wire.v1.CellRecord.given:type_name -> baton.wire.v1.SlotRange
+	199, // 326: baton.wire.v1.CellRecord.received:type_name -> baton.wire.v1.CellLink
+	174, // 327: baton.wire.v1.CellRecord.workers:type_name -> baton.wire.v1.WorkerRow
+	195, // 328: baton.wire.v1.CellRecord.settings:type_name -> baton.wire.v1.Settings
+	173, // 329: baton.wire.v1.Settings.keys:type_name -> baton.wire.v1.KeyGeneration
+	136, // 330: baton.wire.v1.Settings.api_tokens:type_name -> baton.wire.v1.APIToken
+	139, // 331: baton.wire.v1.Settings.trust:type_name -> baton.wire.v1.Trust
+	132, // 332: baton.wire.v1.Settings.identity_quota:type_name -> baton.wire.v1.Quota
+	132, // 333: baton.wire.v1.Settings.address_quota:type_name -> baton.wire.v1.Quota
+	133, // 334: baton.wire.v1.Settings.key_quotas:type_name -> baton.wire.v1.KeyQuota
+	131, // 335: baton.wire.v1.Settings.tuning:type_name -> baton.wire.v1.Tuning
+	129, // 336: baton.wire.v1.Settings.access:type_name -> baton.wire.v1.AccessRules
+	143, // 337: baton.wire.v1.Settings.backup_policy:type_name -> baton.wire.v1.BackupPolicy
+	185, // 338: baton.wire.v1.RevocationRange.revocations:type_name -> baton.wire.v1.Revocation
+	194, // 339: baton.wire.v1.CellRow.record:type_name -> baton.wire.v1.CellRecord
+	219, // 340: baton.wire.v1.CellRow.ceded:type_name -> baton.wire.v1.OwnSlots
+	198, // 341: baton.wire.v1.CellRow.recovery:type_name -> baton.wire.v1.CellRecovery
+	200, // 342: baton.wire.v1.CellLink.batch:type_name -> baton.wire.v1.MessageRef
+	201, // 343: baton.wire.v1.CellLink.receipts:type_name -> baton.wire.v1.Receipt
+	233, // 344: baton.wire.v1.Receipt.code:type_name -> baton.wire.v1.Code
+	51,  // 345: baton.wire.v1.Parcel.inbox:type_name -> baton.wire.v1.Message
+	51,  // 346: baton.wire.v1.Parcel.outgoing:type_name -> baton.wire.v1.Message
+	185, // 347: baton.wire.v1.Parcel.revocations:type_name -> baton.wire.v1.Revocation
+	19,  // 348: baton.wire.v1.Parcel.target:type_name -> baton.wire.v1.Owner
+	186, // 349: baton.wire.v1.ParcelPage.rows:type_name -> baton.wire.v1.Row
+	186, // 350: baton.wire.v1.ItemPiece.rows:type_name -> baton.wire.v1.Row
+	191, // 351: baton.wire.v1.CopyItems.handoff:type_name -> baton.wire.v1.Handoff
+	191, // 352: baton.wire.v1.ExportUnowned.handoff:type_name -> baton.wire.v1.Handoff
+	12,  // 353: baton.wire.v1.SetCellState.state:type_name -> baton.wire.v1.CellState
+	194, // 354: baton.wire.v1.CopyRoster.records:type_name -> baton.wire.v1.CellRecord
+	196, // 355: baton.wire.v1.CopyRoster.revocations:type_name -> baton.wire.v1.RevocationRange
+	191, // 356: baton.wire.v1.ExpectSlots.handoff:type_name -> baton.wire.v1.Handoff
+	191, // 357: baton.wire.v1.OfferSlots.handoff:type_name -> baton.wire.v1.Handoff
+	191, // 358: baton.wire.v1.ImportSessions.handoff:type_name -> baton.wire.v1.Handoff
+	207, // 359: baton.wire.v1.ImportSessions.roster:type_name -> baton.wire.v1.CellVersion
+	202, // 360: baton.wire.v1.ImportSessions.parcels:type_name -> baton.wire.v1.Parcel
+	203, // 361: baton.wire.v1.ImportSessions.pages:type_name -> baton.wire.v1.ParcelPage
+	186, // 362: baton.wire.v1.ImportSessions.rows:type_name -> baton.wire.v1.Row
+	185, // 363: baton.wire.v1.ImportSessions.revocations:type_name -> baton.wire.v1.Revocation
+	204, // 364: baton.wire.v1.ImportSessions.pieces:type_name -> baton.wire.v1.ItemPiece
+	191, // 365: baton.wire.v1.CedeSlots.handoff:type_name -> baton.wire.v1.Handoff
+	191, // 366: baton.wire.v1.OwnSlots.handoff:type_name -> baton.wire.v1.Handoff
+	191, // 367: baton.wire.v1.ForgetSlots.handoff:type_name -> baton.wire.v1.Handoff
+	51,  // 368: baton.wire.v1.DeliverMessages.messages:type_name -> baton.wire.v1.Message
+	201, // 369: baton.wire.v1.SettleMessages.receipts:type_name -> baton.wire.v1.Receipt
+	194, // 370: baton.wire.v1.CellReport.record:type_name -> baton.wire.v1.CellRecord
+	199, // 371: baton.wire.v1.CellReport.link:type_name -> baton.wire.v1.CellLink
+	225, // 372: baton.wire.v1.ReconcileCell.reports:type_name -> baton.wire.v1.CellReport
+	194, // 373: baton.wire.v1.ReconcileCell.former:type_name -> baton.wire.v1.CellRecord
+	374, // [374:374] is the sub-list for method output_type
+	374, // [374:374] is the sub-list for method input_type
+	374, // [374:374] is the sub-list for extension type_name
+	374, // [374:374] is the sub-list for extension extendee
+	0,   // [0:374] is the sub-list for field type_name
 }
 
 func init() { file_wire_log_proto_init() }
@@ -22215,8 +22180,8 @@ func file_wire_log_proto_init() {
 		(*Write_Hook)(nil),
 		(*Write_Unowned)(nil),
 	}
-	file_wire_log_proto_msgTypes[118].OneofWrappers = []any{}
-	file_wire_log_proto_msgTypes[140].OneofWrappers = []any{
+	file_wire_log_proto_msgTypes[117].OneofWrappers = []any{}
+	file_wire_log_proto_msgTypes[139].OneofWrappers = []any{
 		(*NoteArchive_Segment)(nil),
 		(*NoteArchive_Base)(nil),
 		(*NoteArchive_GapUntil)(nil),
@@ -22228,12 +22193,12 @@ func file_wire_log_proto_init() {
 		(*NoteArchive_Foreign)(nil),
 		(*NoteArchive_Resume)(nil),
 	}
-	file_wire_log_proto_msgTypes[142].OneofWrappers = []any{
+	file_wire_log_proto_msgTypes[141].OneofWrappers = []any{
 		(*SegmentRecord_Begin)(nil),
 		(*SegmentRecord_Entry)(nil),
 		(*SegmentRecord_End)(nil),
 	}
-	file_wire_log_proto_msgTypes[174].OneofWrappers = []any{
+	file_wire_log_proto_msgTypes[173].OneofWrappers = []any{
 		(*SnapshotRecord_Begin)(nil),
 		(*SnapshotRecord_Row)(nil),
 		(*SnapshotRecord_KeyQuota)(nil),
@@ -22248,7 +22213,7 @@ func file_wire_log_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_wire_log_proto_rawDesc), len(file_wire_log_proto_rawDesc)),
 			NumEnums:      14,
-			NumMessages:   220,
+			NumMessages:   219,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -163,7 +163,7 @@ var sessionMutants = []Mutant{
 		Test:      "TestOneWrongClockExpiresNothing",
 		Complaint: `TotalUS:[1-9]\d*}; the session exists`,
 		Edits: []Edit{
-			{"cluster/timekeeper_clocks.go", "return c.voters/2 + 1", "return 1"},
+			{"cluster/timekeeper_clocks.go", "return len(c.voters)/2 + 1", "return 1"},
 		},
 	},
 	{

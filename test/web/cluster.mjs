@@ -121,13 +121,18 @@ export class Cluster {
     return this.nodes.find(n => n.name === name)
   }
 
-  /** Ends a node with SIGKILL, or with SIGTERM, which drains it, and starts it again. */
+  /** Ends a node with SIGKILL, or with SIGTERM, which drains it, starts it again, and waits until the cluster is healthy. */
   async restart(name, signal) {
+    await this.relaunch(name, signal)
+    await this.healthy()
+  }
+
+  /** Is `restart` without the wait. */
+  async relaunch(name, signal) {
     const n = this.node(name)
     n.proc.kill(signal)
     await n.ended
     this.run(n)
-    await this.healthy()
   }
 
   async stop(failed) {

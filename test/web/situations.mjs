@@ -151,7 +151,9 @@ async function expired(origin) {
   await calling([page])
 
   use(fileURLToPath(new URL('testdata/expired', import.meta.url)))
-  await cluster.restart('n1', 'SIGTERM')
+  await cluster.relaunch('n1', 'SIGTERM')
+  const status = () => cluster.baton('status', '--wait-healthy', '1s').catch(String)
+  while (!(await status()).includes('the certificate of the web port ended')) await sleep(100)
   const begun = performance.now()
   let state
   do state = await page.report()

@@ -1,0 +1,174 @@
+package cluster
+
+import (
+	"slices"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/baton-cluster/baton/internal/wire"
+)
+
+// Time has passed if a majority of the voters' clocks have each moved ahead of their own recorded offsets. A clock is never
+// compared with another for that, so it does not matter whether the clocks agree, or which voters have joined or left.
+//
+// A step back of a clock is either a fault or the correction of one, and nothing tells which. A later move ahead by the same
+// length undoes the step, and shows no time. For a day, so does a part of a step of another length. That does not hold if
+// the clock was known to be wrong before it stepped back. Otherwise a clock that was set right would hide a real outage.
+
+const (
+	// sameStepWithin is the largest change of an offset that counts as drift, or as an error of the reading.
+	sameStepWithin = 2 * clocksAgreeWithin
+	// correctedWithin is how far a correction may miss the length of a step back. Some clocks are set by hand.
+	correctedWithin = time.Minute
+	// stepBackRecentFor is how long a step back counts as recent, in the time of entries.
+	stepBackRecentFor = 24 * time.Hour
+)
+
+// voterClock is a copy of the record of a voter's clock, with the latest reading of that clock.
+type voterClock struct {
+	*wire.VoterClock
+	reading wallOffset
+	isRead  bool // the voter has responded
+}
+
+// voterClocks has the voters that have a record or a reading, in the order of clockReadings.voters.
+type voterClocks []voterClock
+
+// newVoterClocks pairs the readings with their records. A voter without a record has just joined, and so shows no gap. The
+// exception is a voter that is first read after an outage, as in a restore: its gap begins at the cluster's date.
+func newVoterClocks(recorded *wire.WallClock, readings clockReadings) (clocks voterClocks) {
+	for _, id := range readings.voters {
+		c := voterClock{VoterClock: &wire.VoterClock{Node: id, OffsetUs: recorded.GetOffsetUs()}}
+		c.reading, c.isRead = readings.offsets[id]
+		switch record := findRecord(recorded, id); {
+		case record != nil:
+			c.VoterClock = proto.CloneOf(record)
+		case !c.isRead:
+			continue
+		case recorded == nil || readings.wasServed:
+			c.OffsetUs += c.aheadUS()
+			if behindUS := recorded.GetOffsetUs() - c.OffsetUs; behindUS > sameStepWithin.Microseconds() {
+				c.BehindUs = behindUS
+			}
+		}
+		clocks = append(clocks, c)
+	}
+	return clocks
+}
+
+// aheadUS returns what the record's offset lacks to be wallSlack above the reading.
+func (c voterClock) aheadUS() int64 { return c.reading.high + wallSlack.Microseconds() - c.OffsetUs }
+
+// correctionUS returns the part of the clock's move ahead that only undoes its step back.
+func (c voterClock) correctionUS(report clockReport) int64 {
+	aheadUS := c.aheadUS()
+	if !c.isRead || aheadUS < wire.TimeJumpMin.Microseconds() {
+		return 0
+	}
+	isRecent := report.entryTimeUS < c.RecentUntilUs
+	mayDiffer := isRecent && (report.wasServed || aheadUS > c.BehindUs) // a shorter outage is no correction
+	if mayDiffer || isWithin(aheadUS, c.BehindUs, correctedWithin) {
+		return min(aheadUS, c.BehindUs)
+	}
+	return 0
+}
+
+// majorityUS returns the highest value that at least quorum of the clocks that were read have reached.
+func (v voterClocks) majorityUS(quorum int, valueUS func(voterClock) int64) int64 {
+	var values []int64
+	for _, c := range v {
+		if c.isRead {
+			values = append(values, valueUS(c))
+		}
+	}
+	slices.Sort(values)
+	return values[len(values)-quorum]
+}
+
+// undoStepsBack enters the corrections into the records, and returns how far they have moved the majority's date.
+func (v voterClocks) undoStepsBack(report clockReport) int64 {
+	withUS := v.majorityUS(report.quorum(), func(c voterClock) int64 { return c.reading.low })
+	withoutUS := v.majorityUS(report.quorum(), func(c voterClock) int64 { return c.reading.low - c.correctionUS(report) })
+	for _, c := range v {
+		correctionUS := c.correctionUS(report)
+		c.OffsetUs += correctionUS
+		c.BehindUs -= correctionUS
+		if c.BehindUs <= sameStepWithin.Microseconds() {
+			c.BehindUs, c.RecentUntilUs = 0, 0
+		}
+	}
+	return withUS - withoutUS
+}
+
+// gapUS returns the time that a majority of the clocks have measured beyond their records.
+func (v voterClocks) gapUS(quorum int) int64 {
+	return v.majorityUS(quorum, func(c voterClock) int64 { return c.reading.low - c.OffsetUs })
+}
+
+// follow enters the readings into the records, and returns those. The records must include the gap that log time has just
+// made up for. dateUS is the cluster's new offset.
+func (v voterClocks) follow(report clockReport, recorded *wire.WallClock, dateUS int64) (records []*wire.VoterClock) {
+	var drifts []int64
+	var kept voterClocks
+	for _, c := range v {
+		records = append(records, c.VoterClock)
+		aheadUS := c.aheadUS()
+		switch {
+		case c.isRead && isWithin(aheadUS, 0, sameStepWithin):
+			drifts = append(drifts, aheadUS)
+		case c.isRead && aheadUS < 0:
+			c.noteStepBack(-aheadUS, wasKnownWrong(recorded, c.Node, -aheadUS, report.quorum()), report.entryTimeUS)
+		case !c.isRead || !isWithin(c.reading.high, dateUS, sameStepWithin):
+			// A clock that is ahead alone keeps its gap, because the others may follow it one by one.
+			kept = append(kept, c)
+			continue
+		}
+		c.OffsetUs += aheadUS
+	}
+	if len(drifts) > 0 { // what log time has lost or gained must not add up to a gap
+		for _, c := range kept {
+			c.OffsetUs += slices.Max(drifts)
+		}
+	}
+	return records
+}
+
+// wasKnownWrong reports whether a step back of a voter's clock is probably a correction: no majority agreed with that clock,
+// or the step takes back a jump of log time.
+func wasKnownWrong(recorded *wire.WallClock, voter string, lengthUS int64, quorum int) bool {
+	own, agreeing := findRecord(recorded, voter), 0
+	for _, other := range recorded.GetClocks() {
+		if isWithin(other.GetOffsetUs(), own.GetOffsetUs(), sameStepWithin) {
+			agreeing++
+		}
+	}
+	return agreeing < quorum || slices.ContainsFunc(recorded.GetJumps(), func(j *wire.TimeJump) bool {
+		return isWithin(int64(j.GetToUs()-j.GetFromUs()), lengthUS, correctedWithin)
+	})
+}
+
+// findRecord returns the record of a voter's clock, or nil.
+func findRecord(recorded *wire.WallClock, voter string) *wire.VoterClock {
+	for _, record := range recorded.GetClocks() {
+		if record.GetNode() == voter {
+			return record
+		}
+	}
+	return nil
+}
+
+func (c voterClock) noteStepBack(lengthUS int64, wasWrong bool, entryTimeUS uint64) {
+	switch {
+	case entryTimeUS < c.RecentUntilUs:
+		c.BehindUs += lengthUS
+	case wasWrong:
+		c.BehindUs = lengthUS
+	default:
+		c.BehindUs, c.RecentUntilUs = lengthUS, entryTimeUS+uint64(stepBackRecentFor.Microseconds())
+	}
+}
+
+func isWithin(aUS, bUS int64, tolerance time.Duration) bool {
+	return max(aUS-bUS, bUS-aUS) <= tolerance.Microseconds()
+}
