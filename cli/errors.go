@@ -58,10 +58,8 @@ func (s childStatus) Error() string { return "exit status " + strconv.Itoa(int(s
 type unreachableCells []string
 
 func (e unreachableCells) Error() string {
-	return "these cells are unreachable or have no leader, so their sessions are not served: " + strings.Join(
-		e,
-		", ",
-	) + "; start their nodes"
+	return "these cells are unreachable or have no leader that serves, so their sessions are not served: " +
+		strings.Join(e, ", ") + "; start their nodes, or see the reason above"
 }
 
 // exitCode returns the process's exit code for the error of a command.

@@ -93,38 +93,39 @@ func TestGapsOfARunningCluster(t *testing.T) {
 		jumped, pending time.Duration
 		isFoundedAlone  bool // the first step is the join of the other two voters
 	}{
-		"back and corrected":           {steps: []step{all(-hour), all(hour)}},
-		"a year back and corrected":    {steps: []step{all(-365 * day), {by: all(365 * day).by, after: 9 * day}}},
-		"back twice, corrected once":   {steps: []step{all(-hour), all(-2 * hour), all(3 * hour)}},
-		"a boot with the last time":    {steps: []step{all(-hour), all(3 * hour)}, jumped: 2 * hour},
-		"corrected in two parts":       {steps: []step{all(-3 * hour), all(hour), all(2 * hour), all(hour)}, jumped: hour},
-		"a shorter outage":             {steps: []step{all(-3 * hour), down(hour)}, jumped: hour},
-		"corrected one by one":         {steps: []step{all(-3 * hour), joined(3*hour-20*second, 0), joined(0, 3*hour-10*second), each(3*hour, 0, 0)}},
-		"back one by one":              {steps: []step{joined(-3*hour, -3*hour), each(-3*hour, 0, 0), all(2 * hour), all(hour)}},
-		"ahead one by one":             {steps: []step{each(hour, 0, 0), each(0, hour, 0), each(0, 0, hour)}, jumped: hour},
-		"corrected roughly, then down": {steps: []step{all(8 * hour), each(-8*hour, 5*second-8*hour, 10*second-8*hour), down(4 * hour)}, jumped: 12 * hour},
-		"joiners are set by hand":      {isFoundedAlone: true, steps: []step{joined(-3*hour, -3*hour), joined(3*hour-15*second, 3*hour-5*second)}},
-		"the median is set right":      {isFoundedAlone: true, steps: []step{joined(-3*hour, hour), each(-2*hour, 0, 0), each(hour, silent, hour)}, jumped: hour},
-		"never agreed, one by one":     {isFoundedAlone: true, steps: []step{joined(5*second, 10*second), each(12*hour, 0, 0), joined(12*hour, 12*hour)}, jumped: 12 * hour},
-		"a shorter gap, days later":    {steps: []step{all(-3 * hour), {by: all(hour).by, after: 2 * day}}, jumped: hour},
-		"set right long ago":           {steps: []step{all(-hour), {by: all(3 * hour).by, after: 2 * day}}, jumped: 3 * hour},
-		"a correction earns nothing":   {steps: []step{all(hour), all(-hour), all(3 * hour)}, jumped: 4 * hour},
-		"far ahead":                    {steps: []step{all(2 * day)}, pending: 2 * day},
-		"far ahead and taken back":     {steps: []step{all(-hour), all(2 * day), all(-2 * day), all(hour)}},
-		"ahead by different amounts":   {steps: []step{each(0, hour, 2*hour)}, jumped: hour},
-		"far by different amounts":     {steps: []step{each(0, 2*day, 9*day)}, pending: 2 * day},
-		"one ahead and one silent":     {steps: []step{each(0, 9*day, silent)}},
-		"two join an hour ahead":       {isFoundedAlone: true, steps: []step{joined(hour, hour)}},
-		"two join far ahead":           {isFoundedAlone: true, steps: []step{joined(20*day, 20*day)}, pending: 20 * day},
-		"two join far behind":          {isFoundedAlone: true, steps: []step{joined(-9*day, -9*day), joined(9*day, 9*day)}},
-		"one of two joins far ahead":   {isFoundedAlone: true, steps: []step{joined(20*day, silent), joined(0, 0)}},
-		"never agreed, and ahead":      {isFoundedAlone: true, steps: []step{joined(-hour, hour), all(hour)}, jumped: hour},
-		"agree at last, and ahead":     {isFoundedAlone: true, steps: []step{joined(-hour, hour), each(2*hour, 3*hour, hour)}, jumped: 2 * hour},
-		"never agreed, one comes late": {isFoundedAlone: true, steps: []step{joined(hour, silent), joined(0, 2*hour)}},
-		"two join behind, then a gap":  {isFoundedAlone: true, steps: []step{joined(-3*hour, -3*hour), all(hour)}, jumped: hour},
-		"never agreed, one is ahead":   {isFoundedAlone: true, steps: []step{joined(-hour, hour), {by: [3]time.Duration{3 * day}}}},
-		"never agreed, and far ahead":  {isFoundedAlone: true, steps: []step{joined(-hour, hour), all(4 * day)}, pending: 4 * day},
-		"one behind, and then silent":  {steps: []step{each(0, -9*day, silent), {by: [3]time.Duration{0, 9 * day}}}},
+		"back and corrected":                  {steps: []step{all(-hour), all(hour)}},
+		"a year back and corrected":           {steps: []step{all(-365 * day), {by: all(365 * day).by, after: 9 * day}}},
+		"back twice, corrected once":          {steps: []step{all(-hour), all(-2 * hour), all(3 * hour)}},
+		"a boot with the last time":           {steps: []step{all(-hour), all(3 * hour)}, jumped: 2 * hour},
+		"corrected in two parts":              {steps: []step{all(-3 * hour), all(hour), all(2 * hour), all(hour)}, jumped: hour},
+		"a shorter outage":                    {steps: []step{all(-3 * hour), down(hour)}, jumped: hour},
+		"corrected one by one":                {steps: []step{all(-3 * hour), joined(3*hour-20*second, 0), joined(0, 3*hour-10*second), each(3*hour, 0, 0)}},
+		"back one by one":                     {steps: []step{joined(-3*hour, -3*hour), each(-3*hour, 0, 0), all(2 * hour), all(hour)}},
+		"ahead one by one":                    {steps: []step{each(hour, 0, 0), each(0, hour, 0), each(0, 0, hour)}, jumped: hour},
+		"corrected roughly, then down":        {steps: []step{all(8 * hour), each(-8*hour, 5*second-8*hour, 10*second-8*hour), down(4 * hour)}, jumped: 12 * hour},
+		"joiners are set by hand":             {isFoundedAlone: true, steps: []step{joined(-3*hour, -3*hour), joined(3*hour-15*second, 3*hour-5*second)}},
+		"the median is set right":             {isFoundedAlone: true, steps: []step{joined(-3*hour, hour), each(-2*hour, 0, 0), each(hour, silent, hour)}, jumped: hour},
+		"set right by hand, another is wrong": {isFoundedAlone: true, steps: []step{joined(-3*hour, 0), joined(5*hour, 0), joined(10*second-2*hour, 0), joined(0, hour)}, jumped: 10 * second},
+		"never agreed, one by one":            {isFoundedAlone: true, steps: []step{joined(5*second, 10*second), each(12*hour, 0, 0), joined(12*hour, 12*hour)}, jumped: 12 * hour},
+		"a shorter gap, days later":           {steps: []step{all(-3 * hour), {by: all(hour).by, after: 2 * day}}, jumped: hour},
+		"set right long ago":                  {steps: []step{all(-hour), {by: all(3 * hour).by, after: 2 * day}}, jumped: 3 * hour},
+		"a correction earns nothing":          {steps: []step{all(hour), all(-hour), all(3 * hour)}, jumped: 4 * hour},
+		"far ahead":                           {steps: []step{all(2 * day)}, pending: 2 * day},
+		"far ahead and taken back":            {steps: []step{all(-hour), all(2 * day), all(-2 * day), all(hour)}},
+		"ahead by different amounts":          {steps: []step{each(0, hour, 2*hour)}, jumped: hour},
+		"far by different amounts":            {steps: []step{each(0, 2*day, 9*day)}, pending: 2 * day},
+		"one ahead and one silent":            {steps: []step{each(0, 9*day, silent)}},
+		"two join an hour ahead":              {isFoundedAlone: true, steps: []step{joined(hour, hour)}},
+		"two join far ahead":                  {isFoundedAlone: true, steps: []step{joined(20*day, 20*day)}, pending: 20 * day},
+		"two join far behind":                 {isFoundedAlone: true, steps: []step{joined(-9*day, -9*day), joined(9*day, 9*day)}},
+		"one of two joins far ahead":          {isFoundedAlone: true, steps: []step{joined(20*day, silent), joined(0, 0)}},
+		"never agreed, and ahead":             {isFoundedAlone: true, steps: []step{joined(-hour, hour), all(hour)}, jumped: hour},
+		"agree at last, and ahead":            {isFoundedAlone: true, steps: []step{joined(-hour, hour), each(2*hour, 3*hour, hour)}, jumped: 2 * hour},
+		"never agreed, one comes late":        {isFoundedAlone: true, steps: []step{joined(hour, silent), joined(0, 2*hour)}},
+		"two join behind, then a gap":         {isFoundedAlone: true, steps: []step{joined(-3*hour, -3*hour), all(hour)}, jumped: hour},
+		"never agreed, one is ahead":          {isFoundedAlone: true, steps: []step{joined(-hour, hour), {by: [3]time.Duration{3 * day}}}},
+		"never agreed, and far ahead":         {isFoundedAlone: true, steps: []step{joined(-hour, hour), all(4 * day)}, pending: 4 * day},
+		"one behind, and then silent":         {steps: []step{each(0, -9*day, silent), {by: [3]time.Duration{0, 9 * day}}}},
 	} {
 		s := newTimedStore()
 		offsets := [3]int64{today, today, today}
@@ -171,6 +172,20 @@ func TestNewClusterGetsADateFromClocksThatDisagree(t *testing.T) {
 		if date := s.WallClock(); (date != nil) != c.hasDate || c.hasDate && date.GetOffsetUs() != now+wallSlack.Microseconds() {
 			t.Errorf("%s: the record is %v", name, date)
 		}
+	}
+}
+
+// A cluster is restored an hour after its backup, on a machine whose clock is three hours behind.
+func TestSlowClockOfRestoredClusterIsCorrected(t *testing.T) {
+	const hour = 3600_000_000
+	s := newTimedStore()
+	read := func(voter string, us int64, wasServed bool) int64 {
+		offsets := map[string]wallOffset{voter: {today + us, today + us}}
+		return s.sync(clockReadings{voters: []string{voter}, offsets: offsets, wasServed: wasServed})
+	}
+	read("old", 0, true)
+	if jump := read("new", -2*hour, false) + read("new", hour, true); !isWithin(jump, hour, time.Second) {
+		t.Errorf("log time has jumped by %d µs", jump)
 	}
 }
 

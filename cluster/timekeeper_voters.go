@@ -41,7 +41,7 @@ func newVoterClocks(recorded *wire.WallClock, readings clockReadings) (clocks vo
 	for _, id := range readings.voters {
 		c := voterClock{VoterClock: &wire.VoterClock{Node: id, OffsetUs: recorded.GetOffsetUs()}}
 		c.reading, c.isRead = readings.offsets[id]
-		switch record := findRecord(recorded, id); {
+		switch record := recorded.ClockOf(id); {
 		case record != nil:
 			c.VoterClock = proto.CloneOf(record)
 		case !c.isRead:
@@ -119,8 +119,11 @@ func (v voterClocks) follow(report clockReport, recorded *wire.WallClock, dateUS
 			drifts = append(drifts, aheadUS)
 		case c.isRead && aheadUS < 0:
 			c.noteStepBack(-aheadUS, wasKnownWrong(recorded, c.Node, -aheadUS, report.quorum()), report.entryTimeUS)
-		case !c.isRead || !isWithin(c.reading.high, dateUS, sameStepWithin):
-			// A clock that is ahead alone keeps its gap, because the others may follow it one by one.
+		case c.isRead:
+			// A clock that has moved ahead alone keeps the gap by which it is ahead of the date. The others may follow one by one.
+			aheadUS = min(aheadUS, max(dateUS-c.OffsetUs, 0))
+			kept = append(kept, c)
+		default:
 			kept = append(kept, c)
 			continue
 		}
@@ -137,7 +140,10 @@ func (v voterClocks) follow(report clockReport, recorded *wire.WallClock, dateUS
 // wasKnownWrong reports whether a step back of a voter's clock is probably a correction: no majority agreed with that clock,
 // or the step takes back a jump of log time.
 func wasKnownWrong(recorded *wire.WallClock, voter string, lengthUS int64, quorum int) bool {
-	own, agreeing := findRecord(recorded, voter), 0
+	own, agreeing := recorded.ClockOf(voter), 0
+	if own == nil { // it began at the cluster's date
+		return false
+	}
 	for _, other := range recorded.GetClocks() {
 		if isWithin(other.GetOffsetUs(), own.GetOffsetUs(), sameStepWithin) {
 			agreeing++
@@ -146,16 +152,6 @@ func wasKnownWrong(recorded *wire.WallClock, voter string, lengthUS int64, quoru
 	return agreeing < quorum || slices.ContainsFunc(recorded.GetJumps(), func(j *wire.TimeJump) bool {
 		return isWithin(int64(j.GetToUs()-j.GetFromUs()), lengthUS, correctedWithin)
 	})
-}
-
-// findRecord returns the record of a voter's clock, or nil.
-func findRecord(recorded *wire.WallClock, voter string) *wire.VoterClock {
-	for _, record := range recorded.GetClocks() {
-		if record.GetNode() == voter {
-			return record
-		}
-	}
-	return nil
 }
 
 func (c voterClock) noteStepBack(lengthUS int64, wasWrong bool, entryTimeUS uint64) {

@@ -97,8 +97,10 @@ func (s *Store) RecoverAsNewCluster(b Recovery) error {
 		row.VoterConfig, row.Voters, row.AssignAfterUs = b.Index, []string{b.Voter}, state.SaturatingAdd(tx.TimeUS(), leaseWaitUS)
 		if clock := row.WallClock; clock != nil {
 			clock.PendingUs, clock.PendingSinceUs = 0, 0
-			clock.Wait, clock.Clocks = 0, nil
-			clock.ConfirmedUs = uint64(max(b.WallUS-int64(tx.EntryTimeUS())-clock.OffsetUs, 0))
+			clock.Wait = 0
+			// A survivor's clock may always have been wrong, so only the time that it has measured is confirmed.
+			offsetUS := cmp.Or(clock.ClockOf(b.Voter).GetOffsetUs(), clock.OffsetUs)
+			clock.ConfirmedUs = uint64(max(b.WallUS-int64(tx.EntryTimeUS())-offsetUS, 0))
 		}
 		if b.PredatesLockOut && slices.ContainsFunc(row.Access.GetRules(), func(r *wire.AccessRule) bool { return r.GetMaker() != "" }) {
 			row.Access = nil // all, because keys without their audience would admit more

@@ -95,6 +95,21 @@ func TestRecoveryConfirmsTheTimeUntilThen(t *testing.T) {
 	}
 }
 
+func TestRecoveryDoesNotConfirmTheErrorOfASurvivorsClock(t *testing.T) {
+	const wrongUS = 20 * 24 * 3600 * int64(second)
+	h := newHarness(t).synced()
+	restore, report := recovery(h.s, 0), h.syncCmd(0)
+	report.GetSyncTime().Clocks = []*wire.VoterClock{{Node: restore.Voter, OffsetUs: h.s.ClocksOffsetUS() + wrongUS}}
+	h.ok(report)
+	restore.WallUS = int64(h.s.EntryTimeUS()) + h.s.ClocksOffsetUS() + wrongUS + int64(second)
+	if err := h.s.RecoverAsNewCluster(restore); err != nil {
+		t.Fatal(err)
+	}
+	if got := h.s.WallClock().GetConfirmedUs(); got != second {
+		t.Errorf("%d µs are confirmed", got)
+	}
+}
+
 func TestLongJumpIsPending(t *testing.T) {
 	for name, change := range map[string]func(*wire.SyncTime){
 		"several clocks": func(c *wire.SyncTime) { c.OffsetUs += wire.AgreedTimeJumpMax.Microseconds() },

@@ -268,6 +268,16 @@ func (c *WallClock) JumpLimitUS(several bool) int64 {
 	return limit.Microseconds() + int64(c.GetConfirmedUs())
 }
 
+// ClockOf returns the record of a voter's clock, or nil.
+func (c *WallClock) ClockOf(voter string) *VoterClock {
+	for _, record := range c.GetClocks() {
+		if record.GetNode() == voter {
+			return record
+		}
+	}
+	return nil
+}
+
 // Limits of the push history.
 const (
 	// PastPushesMax and PastPushBytesMax bound the pushes of one session, and their payloads.
