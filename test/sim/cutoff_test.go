@@ -109,8 +109,12 @@ func TestSlowDiskCutsNobodyOff(t *testing.T) {
 		j := s.placedServiceProbe()
 		before := s.status()
 		for _, m := range s.byRole()[1:] {
-			m.disk.slowDown(900 * time.Millisecond) // an append may take two syncs
-			s.expectService(j, s.named(before.Leader))
+			// When a disk slows down, four small appends may be on their way, so the next is applied after five syncs. These
+			// must take less than the 4 s at which a replica loses its sessions. Later, an append may take two syncs.
+			for _, sync := range []time.Duration{700 * time.Millisecond, 900 * time.Millisecond} {
+				m.disk.slowDown(sync)
+				s.expectService(j, s.named(before.Leader))
+			}
 			m.disk.slowDown(0)
 		}
 		if fenced := listFenced(before, s.status()); len(fenced) > 0 {
