@@ -80,11 +80,12 @@ var clusterMutants = []Mutant{
 		},
 	},
 	{
-		Name:      "unsynced",
-		Invariant: "P2",
-		Fault:     "the log is not synced before it is answered",
-		Storm:     "power-cut,power-cut-in-sync",
-		Complaint: `it ends at entry \d+, but had reached|that no sync has made durable`,
+		Name:       "unsynced",
+		Invariant:  "P2",
+		Fault:      "the log is not synced before it is answered",
+		Storm:      "power-cut,power-cut-in-sync",
+		StormSeeds: "2-6", // with seed 1, the first power cut may destroy all logs, so that no node starts
+		Complaint:  `it ends at entry \d+, but had reached|that no sync has made durable`,
 		Edits: []Edit{
 			{
 				"cluster/raftlog/waldisk.go",
