@@ -78,19 +78,20 @@ func TestWallClockSteps(t *testing.T) {
 			}
 			rig.Must(t, s.admin.TransferLeader(s.c.within(patience)))
 			s.healthy()
+			time.Sleep(30 * time.Second) // a new leader waits for clients before it lets sessions expire
+			if asleep := time.Since(left); asleep > ttl/2 {
+				t.Fatalf("the scene takes too long to prove anything: %v", asleep)
+			}
+			again, err := s.c.c.Resume(s.c.within(patience), "asleep", asleep.Secret())
+			if err != nil {
+				s.violation("a session of %v is missing after %v: %v", ttl, time.Since(left), err)
+				return
+			}
+			rig.Must(t, again.Detach(s.c.within(patience)))
+			left = time.Now()
 		}
-		time.Sleep(30 * time.Second) // a new leader waits for clients before it lets sessions expire
-		if asleep := time.Since(left); asleep > ttl/2 {
-			t.Fatalf("the scene takes too long to prove anything: %v", asleep)
-		}
-		again, err := s.c.c.Resume(s.c.within(patience), "asleep", asleep.Secret())
-		if err != nil {
-			s.violation("a session of %v is missing after %v: %v", ttl, time.Since(left), err)
-			return
-		}
-		rig.Must(t, again.Detach(s.c.within(patience)))
 		time.Sleep(2 * ttl)
-		_, err = s.c.c.Resume(s.c.within(patience), "asleep", asleep.Secret())
+		_, err := s.c.c.Resume(s.c.within(patience), "asleep", asleep.Secret())
 		if code := baton.CodeOf(err); code != baton.CodeOf(baton.ErrSessionExpired) && code != baton.CodeOf(baton.ErrUnknownSession) {
 			s.violation("a session of %v is attached to after %v: %v", ttl, 2*ttl, err)
 		}

@@ -176,6 +176,7 @@ func TestEvictedLoginGetsNoAnswer(t *testing.T) {
 		web.valueOf("last")
 		for i := range quota {
 			web.save(backend.Save{NewCookie: fmt.Sprint("user-", i), User: "ada", Value: []byte("1")})
+			web.valueOf("last") // an unrelated command, such as a record of the clocks, may have made the leader forget it
 		}
 		for range 3 {
 			if web.valueOf("last") != "" {
