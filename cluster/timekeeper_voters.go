@@ -13,8 +13,8 @@ import (
 // compared with another for that, so it does not matter whether the clocks agree, or which voters have joined or left.
 //
 // A step back of a clock is either a fault or the correction of one, and nothing tells which. A later move ahead by the same
-// length undoes the step, and shows no time. For a day, so does a part of a step of another length. That does not hold if
-// the clock was known to be wrong before it stepped back. Otherwise a clock that was set right would hide a real outage.
+// length undoes the step, and shows no time. For a day, a step ahead of any length first makes up for the step back. That does
+// not hold if the clock was known to be wrong before: a clock that was set right would then hide a real outage.
 
 const (
 	// sameStepWithin is the largest change of an offset that counts as drift, or as an error of the reading.
