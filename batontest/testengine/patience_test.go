@@ -161,6 +161,7 @@ func (s *shop) want(listed, effects int) {
 	s.c.Log.View(func(st *state.Reader) {
 		kept, got := worker.ListKept(st.Row("shop:1")), strings.Count(st.Row("shop:archive").String(), "effect")
 		if len(kept) != listed || got != effects {
+			s.t.Logf("the session: %.2000s", st.Row("shop:1").String())
 			s.t.Fatalf("the work has taken effect %d times, and the list is %v; want %d and %d", got, kept, effects, listed)
 		}
 	})
