@@ -51,7 +51,7 @@ func (c clockReadings) quorum() int      { return len(c.voters)/2 + 1 }
 func (c clockReadings) hasQuorum() bool  { return len(c.offsets) >= c.quorum() }
 func (c clockReadings) isComplete() bool { return len(c.offsets) == len(c.voters) }
 
-// slowestFirst returns the offsets in the order of their lower bounds.
+// slowestFirst returns the voters' offsets, beginning with that of the clock which shows the earliest time.
 func (c clockReadings) slowestFirst() []wallOffset {
 	return slices.SortedFunc(maps.Values(c.offsets), func(a, b wallOffset) int { return cmp.Compare(a.low, b.low) })
 }
@@ -134,7 +134,8 @@ func (k *timeKeeper) wasServed() bool {
 }
 
 // readClocks reads the wall clocks of the voters in parallel, until all have responded or the timeout has passed. serves says
-// that this leader accepts proposals. If it does not, a majority that agrees on about the recorded offset is enough.
+// that this leader accepts proposals. A leader that does not serve yet must not be delayed by a silent voter, so it stops
+// waiting once a majority agrees and shows no gap.
 func (k *timeKeeper) readClocks(r *group.Term, timeout time.Duration, serves bool) clockReadings {
 	var voters []string
 	var recorded *wire.WallClock

@@ -9,8 +9,10 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// Time has passed if a majority of the voters' clocks have each moved ahead of their own recorded offsets. A clock is never
-// compared with another for that, so it does not matter whether the clocks agree, or which voters have joined or left.
+// A clock's offset is its wall-clock time minus the time stamped on log entries. The log has a record of each voter's offset.
+// An offset grows during an outage, and its growth beyond the record is the clock's gap. Log time jumps by the gap that a
+// majority of the voters show. Each clock is compared only with its own record, so clocks that disagree still measure an
+// outage, and a new voter causes no jump.
 //
 // A step back of a clock is either a fault or the correction of one, and nothing tells which. A later move ahead by the same
 // length undoes the step, and shows no time. For a day, a step ahead of any length first makes up for the step back. That does
@@ -32,11 +34,12 @@ type voterClock struct {
 	isRead  bool // the voter has responded
 }
 
-// voterClocks has the voters that have a record or a reading, in the order of clockReadings.voters.
+// voterClocks lists the voters' clocks. It omits a voter that has no record and has not responded.
 type voterClocks []voterClock
 
-// newVoterClocks pairs the readings with their records. A voter without a record has just joined, and so shows no gap. The
-// exception is a voter that is first read after an outage, as in a restore: its gap begins at the cluster's date.
+// newVoterClocks pairs the readings with their records. A voter that joins a running cluster gets its reading as its record,
+// and so shows no gap. A voter that is first read after an outage, as in a restore, gets the cluster's recorded offset
+// instead, so that it measures the outage.
 func newVoterClocks(recorded *wire.WallClock, readings clockReadings) (clocks voterClocks) {
 	for _, id := range readings.voters {
 		c := voterClock{VoterClock: &wire.VoterClock{Node: id, OffsetUs: recorded.GetOffsetUs()}}
@@ -57,7 +60,8 @@ func newVoterClocks(recorded *wire.WallClock, readings clockReadings) (clocks vo
 	return clocks
 }
 
-// aheadUS returns what the record's offset lacks to be wallSlack above the reading.
+// aheadUS returns how far the clock has moved ahead of its record, including the margin wallSlack. It is negative after a
+// step back.
 func (c voterClock) aheadUS() int64 { return c.reading.high + wallSlack.Microseconds() - c.OffsetUs }
 
 // correctionUS returns the part of the clock's move ahead that only undoes its step back.
@@ -74,7 +78,7 @@ func (c voterClock) correctionUS(report clockReport) int64 {
 	return 0
 }
 
-// majorityUS returns the highest value that at least quorum of the clocks that were read have reached.
+// majorityUS computes valueUS for each voter that has responded, and returns the quorum-th highest result.
 func (v voterClocks) majorityUS(quorum int, valueUS func(voterClock) int64) int64 {
 	var values []int64
 	for _, c := range v {
@@ -86,7 +90,8 @@ func (v voterClocks) majorityUS(quorum int, valueUS func(voterClock) int64) int6
 	return values[len(values)-quorum]
 }
 
-// undoStepsBack enters the corrections into the records, and returns how far they have moved the majority's date.
+// undoStepsBack raises the record of each clock that has corrected a step back, so that the correction is no gap. It returns
+// how far these corrections have moved the median of the clocks ahead.
 func (v voterClocks) undoStepsBack(report clockReport) int64 {
 	withUS := v.majorityUS(report.quorum(), func(c voterClock) int64 { return c.reading.low })
 	withoutUS := v.majorityUS(report.quorum(), func(c voterClock) int64 { return c.reading.low - c.correctionUS(report) })
@@ -106,8 +111,8 @@ func (v voterClocks) gapUS(quorum int) int64 {
 	return v.majorityUS(quorum, func(c voterClock) int64 { return c.reading.low - c.OffsetUs })
 }
 
-// follow enters the readings into the records, and returns those. The records must include the gap that log time has just
-// made up for. dateUS is the cluster's new offset.
+// follow updates the records to the readings, and returns the records to commit. If log time has just jumped, the caller must
+// have added that jump to each record. dateUS is the cluster's new offset, by which deadlines pass.
 func (v voterClocks) follow(report clockReport, recorded *wire.WallClock, dateUS int64) (records []*wire.VoterClock) {
 	var drifts []int64
 	var kept voterClocks

@@ -14,7 +14,7 @@ const (
 )
 
 // RecoveredClusterID returns the id of a cluster that is created at the time now, from the state of cluster former.
-// The argument random has IDBytes bytes. The result succeeds former, whatever the clock shows.
+// random must hold IDBytes random bytes. The time in the new id is later than that in former, even if now is wrong.
 func RecoveredClusterID(random, former []byte, now time.Time) []byte {
 	id := slices.Clone(random)
 	copy(id, LineageOf(former))
