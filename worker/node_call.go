@@ -178,7 +178,7 @@ func (l *callList) run(b *batch, r *request) (*wire.Write, error) {
 		return nil, err
 	}
 	from := &wire.NodeOrigin{Caller: l.caller, Seq: r.seq, Ack: r.ack, Report: r.report, Refused: r.refusal != nil}
-	from.Renew, from.Upkeep = r.isUse(), r.isUpkeep()
+	from.Renew, from.Upkeep = r.isUse(), r.isUpkeep() || r.onlyEndsAttempt(w)
 	r.external.completeOrigin(from, w.GetReply())
 	w.Origin = &wire.Write_Node{Node: from}
 	b.listBytes += replySize(w.GetReply())

@@ -272,6 +272,19 @@ func (w *Worker) applyTaskReport(tx *handler.Tx, r *request, payload []byte) ([]
 	return proto.Marshal(receipt)
 }
 
+// onlyEndsAttempt reports whether a request is the last report of an attempt, and its Write stores nothing but what fits
+// the free bytes of the task's timer. A full budget must not refuse that Write for the bytes of its reply: the attempt
+// would time out, and a task that has finished would run again.
+func (r *request) onlyEndsAttempt(w *wire.Write) bool {
+	if r.origin != handler.FromNode || r.external != nil || r.method != wire.TaskReportMethod || len(w.GetTimers()) != 1 {
+		return false
+	}
+	changesItems := slices.ContainsFunc(w.GetCollections(), func(c *wire.CollectionChange) bool { return len(c.GetItems()) > 0 })
+	t := w.GetTimers()[0]
+	return !changesItems && len(w.GetPushes()) == 0 &&
+		t.GetId().IsTask() && t.GetAttempt() == nil && proto.Size(t.GetState()) <= state.TimerStateFreeBytes
+}
+
 // skipNeedlessRenewal removes the next step's time limit from a report if the task's timer is due nearly that late
 // already. Steps in quick succession then leave the timer alone, which saves each replica a row and its indexes. The
 // difference is taken from handler.ReportGrace, so the step has its whole time.

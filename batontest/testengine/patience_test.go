@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -45,6 +46,7 @@ type shop struct {
 	c      *cluster
 	socket *websocket.Conn
 	keys   sync.Map // the idempotency keys of the work's runs
+	runs   atomic.Int64
 }
 
 // deploy replaces the app by one whose work has the given trouble, or none.
@@ -101,6 +103,7 @@ func (s *shop) serve(socket *websocket.Conn, trouble string) {
 				run = m.Name
 			}
 			if run == s.run {
+				s.runs.Add(1)
 				s.keys.Store(m.Request, true)
 			}
 			if run != s.run || trouble != "timeout" {
@@ -199,6 +202,9 @@ func outlast(s *shop, trouble string) {
 	s.deploy(trouble)
 	s.pass(time.Hour)
 	s.want(1, 0)
+	if n := s.runs.Load(); s.run == "task" && trouble == "full budget" && n != 2 {
+		s.t.Errorf("the task has run %d times; want 2, one lost with the app and one whose result is kept", n)
+	}
 
 	s.setBudget(1 << 30)
 	s.deploy("")
