@@ -60,6 +60,7 @@ func newRecoverCmd(con *console) *cobra.Command {
 					)
 				}
 				printSnapshotText(w, out.After)
+				printClockNote(w, out.Before.Date)
 			})
 		} else {
 			fmt.Fprintf(con.Stdout, "node %s holds:\n", out.Node)
@@ -74,6 +75,7 @@ func newRecoverCmd(con *console) *cobra.Command {
 			if out.Damage != "" {
 				fmt.Fprintf(con.Stdout, "entries behind that index may be lost, because %s\n", out.Damage)
 			}
+			printClockNote(con.Stdout, out.Before.Date)
 		}
 		if !yes {
 			return markPrintedIf(con.global.json, localError{

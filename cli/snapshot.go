@@ -136,7 +136,22 @@ func addNewClusterFlags(cmd *cobra.Command, c *recovery.NewCluster) {
 			return nil
 		},
 	)
+	f.BoolVar(&c.TrustClock, "trust-clock", false, "this machine's clock is right, although the former state gives a reason to doubt it")
 	_ = cmd.MarkFlagRequired("data")
+}
+
+// printClockNote asks the operator to check the clock that a new cluster will follow. date is that of its state.
+func printClockNote(w io.Writer, date time.Time) {
+	if date.IsZero() {
+		return
+	}
+	fmt.Fprintf(
+		w,
+		"\nThe state is of %s, and this machine's clock shows %s.\n"+
+			"If the clock is wrong, correct it before you start the node, because sessions and tokens end by it.\n",
+		archive.FormatTime(date),
+		archive.FormatTime(time.Now()),
+	)
 }
 
 // snapshotRestore holds the flags of "snapshot restore".

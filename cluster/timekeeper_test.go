@@ -110,6 +110,7 @@ func TestGapsOfARunningCluster(t *testing.T) {
 		"a shorter gap, days later":           {steps: []step{all(-3 * hour), {by: all(hour).by, after: 2 * day}}, jumped: hour},
 		"set right long ago":                  {steps: []step{all(-hour), {by: all(3 * hour).by, after: 2 * day}}, jumped: 3 * hour},
 		"a correction earns nothing":          {steps: []step{all(hour), all(-hour), all(3 * hour)}, jumped: 4 * hour},
+		"set right by a power cut":            {isFoundedAlone: true, steps: []step{joined(0, 3*hour), {by: each(2*hour, silent, -hour).by, isOutage: true}, joined(2*hour, 0)}, jumped: 2 * hour},
 		"far ahead":                           {steps: []step{all(2 * day)}, pending: 2 * day},
 		"far ahead and taken back":            {steps: []step{all(-hour), all(2 * day), all(-2 * day), all(hour)}},
 		"ahead by different amounts":          {steps: []step{each(0, hour, 2*hour)}, jumped: hour},

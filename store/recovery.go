@@ -98,9 +98,8 @@ func (s *Store) RecoverAsNewCluster(b Recovery) error {
 		if clock := row.WallClock; clock != nil {
 			clock.PendingUs, clock.PendingSinceUs = 0, 0
 			clock.Wait = 0
-			// A survivor's clock may always have been wrong, so only the time that it has measured is confirmed.
-			offsetUS := cmp.Or(clock.ClockOf(b.Voter).GetOffsetUs(), clock.OffsetUs)
-			clock.ConfirmedUs = uint64(max(b.WallUS-int64(tx.EntryTimeUS())-offsetUS, 0))
+			clock.Clocks = nil // the voter's clock now counts as right, so it measures the outage from the cluster's date
+			clock.ConfirmedUs = uint64(max(b.WallUS-int64(tx.EntryTimeUS())-clock.OffsetUs, 0))
 		}
 		if b.PredatesLockOut && slices.ContainsFunc(row.Access.GetRules(), func(r *wire.AccessRule) bool { return r.GetMaker() != "" }) {
 			row.Access = nil // all, because keys without their audience would admit more

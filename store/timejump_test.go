@@ -95,18 +95,19 @@ func TestRecoveryConfirmsTheTimeUntilThen(t *testing.T) {
 	}
 }
 
-func TestRecoveryDoesNotConfirmTheErrorOfASurvivorsClock(t *testing.T) {
+// The survivor's clock was far ahead, and is set right before the recovery.
+func TestRecoveryForgetsTheErrorOfASurvivorsClock(t *testing.T) {
 	const wrongUS = 20 * 24 * 3600 * int64(second)
 	h := newHarness(t).synced()
 	restore, report := recovery(h.s, 0), h.syncCmd(0)
 	report.GetSyncTime().Clocks = []*wire.VoterClock{{Node: restore.Voter, OffsetUs: h.s.ClocksOffsetUS() + wrongUS}}
 	h.ok(report)
-	restore.WallUS = int64(h.s.EntryTimeUS()) + h.s.ClocksOffsetUS() + wrongUS + int64(second)
+	restore.WallUS = int64(h.s.EntryTimeUS()) + h.s.ClocksOffsetUS() + int64(second)
 	if err := h.s.RecoverAsNewCluster(restore); err != nil {
 		t.Fatal(err)
 	}
-	if got := h.s.WallClock().GetConfirmedUs(); got != second {
-		t.Errorf("%d µs are confirmed", got)
+	if clock := h.s.WallClock(); clock.GetConfirmedUs() != second || clock.ClockOf(restore.Voter) != nil {
+		t.Errorf("the record is %v", clock)
 	}
 }
 

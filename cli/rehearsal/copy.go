@@ -67,16 +67,17 @@ func (c *Copy) AddCell(name, clusterID string) (recovery.NewCluster, error) {
 	}
 	node := fmt.Sprint("rehearsal-", len(c.cells)+1)
 	settings := recovery.NewCluster{
-		Logins:    recovery.KeepLogins, // no site uses the copy
-		Data:      filepath.Join(c.Dir, node),
-		PKI:       c.pki(),
-		InitPKI:   clusterID == "",
-		Name:      node,
-		MgmtAddr:  port.tcp.Addr().String(),
-		By:        "a rehearsal",
-		NoBackups: true,
-		Cell:      name,
-		ClusterID: clusterID,
+		TrustClock: true,                // the copy serves nobody
+		Logins:     recovery.KeepLogins, // no site uses the copy
+		Data:       filepath.Join(c.Dir, node),
+		PKI:        c.pki(),
+		InitPKI:    clusterID == "",
+		Name:       node,
+		MgmtAddr:   port.tcp.Addr().String(),
+		By:         "a rehearsal",
+		NoBackups:  true,
+		Cell:       name,
+		ClusterID:  clusterID,
 	}
 	c.cells = append(c.cells, &cell{NewCluster: settings, port: port})
 	if !settings.InitPKI {

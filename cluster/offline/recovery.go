@@ -66,6 +66,9 @@ type Survivor struct {
 	addr     string
 }
 
+// ID returns the node's id in Raft.
+func (s *Survivor) ID() string { return s.id.ID }
+
 // Close deletes the database that holds the survivor's state.
 func (s *Survivor) Close() {
 	if s.fsm != nil {

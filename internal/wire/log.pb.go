@@ -5120,7 +5120,7 @@ type NodeOrigin struct {
 	// refused is set if the Write only records the refusal of the call, so that no other copy of the call takes
 	// effect. It has no effects, and is never refused for the disk budget or a quota.
 	Refused       bool `protobuf:"varint,7,opt,name=refused,proto3" json:"refused,omitempty"`
-	Upkeep        bool `protobuf:"varint,8,opt,name=upkeep,proto3" json:"upkeep,omitempty"` // no code of the application has run, so an expiring session accepts the Write
+	Upkeep        bool `protobuf:"varint,8,opt,name=upkeep,proto3" json:"upkeep,omitempty"` // no code of the application has run, so neither an expiry nor a budget refuses the Write
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"time"
 
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/backup"
@@ -18,7 +19,8 @@ type SnapshotInfo struct {
 	ClusterID    string       `json:"cluster_id"`
 	Index        uint64       `json:"index"`
 	LogTimeUS    uint64       `json:"log_time_us"`
-	Epoch        uint64       `json:"epoch"` // the highest epoch issued; later epochs are above it
+	Date         time.Time    `json:"date,omitzero"` // by the clocks of the cluster, at Index
+	Epoch        uint64       `json:"epoch"`         // the highest epoch issued; later epochs are above it
 	FeatureLevel uint32       `json:"feature_level"`
 	StateHash    string       `json:"state_hash"`
 	Sessions     int          `json:"sessions"`
@@ -51,6 +53,7 @@ func snapshotInfo(s *store.Store) SnapshotInfo {
 		ClusterID:    hex.EncodeToString(row.GetClusterId()),
 		Index:        s.Index(),
 		LogTimeUS:    s.TimeUS(),
+		Date:         dateOf(s),
 		Epoch:        s.Epochs(),
 		FeatureLevel: row.GetFeatureLevel(),
 		StateHash:    fmt.Sprintf("%016x", s.Hash()),

@@ -56,6 +56,9 @@ type NewCluster struct {
 	CountTime bool
 	// Logins is KeepLogins or EndLogins. It is required if the state has logins of web servers.
 	Logins string
+	// TrustClock states that this machine's clock is right. It is required if the clock shows a time before the state's
+	// date. Recover also requires it over a day after that date, and if the node's clock was wrong when the cluster last ran.
+	TrustClock bool
 
 	// The remaining fields are for Restore in a cluster of several cells.
 
@@ -139,6 +142,9 @@ func recoverDir(c NewCluster, dry bool, visit func(s *offline.Survivor, recovere
 	if err := c.checkLogins(s.State); err != nil {
 		return err
 	}
+	if err := c.checkClock(s.State, s.ID(), env.OSClock{}.Wall()); err != nil {
+		return err
+	}
 	if err := off.Recover(s, c.recovery(), newRoot(id)); err != nil {
 		return err
 	}
@@ -193,6 +199,9 @@ func (c NewCluster) restore(ctx context.Context, last lastStep, fill func(*offli
 		return err
 	}
 	if err := c.checkLogins(st); err != nil {
+		return err
+	}
+	if err := c.checkClock(st, "", env.OSClock{}.Wall()); err != nil {
 		return err
 	}
 	if lockOut := st.Trust().GetSuccession(); lockOut != nil && !c.InitPKI {

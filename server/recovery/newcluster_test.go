@@ -25,13 +25,20 @@ func wantCode(t *testing.T, err error, want wire.Code) {
 const backupTimeUS = 1000
 
 // emptyBackup returns the backup of a cluster without sessions.
-func emptyBackup(t *testing.T) []byte {
+func emptyBackup(t *testing.T) []byte { return backupOf(t, stateAt(&wire.SyncTime{OffsetUs: 1 << 50})) }
+
+// stateAt returns the state of a cluster without sessions, whose voters have reported their clocks.
+func stateAt(clocks *wire.SyncTime) *store.Store {
 	s := store.New()
 	first := &wire.InitCluster{ClusterId: make([]byte, wire.IDBytes), FeatureLevel: wire.FeatureLevel}
 	s.Apply(1, &wire.Entry{TimeUs: backupTimeUS, Commands: []*wire.Command{
 		{Kind: &wire.Command_InitCluster{InitCluster: first}},
-		{Kind: &wire.Command_SyncTime{SyncTime: &wire.SyncTime{OffsetUs: 1 << 50}}},
+		{Kind: &wire.Command_SyncTime{SyncTime: clocks}},
 	}})
+	return s
+}
+
+func backupOf(t *testing.T, s *store.Store) []byte {
 	var file bytes.Buffer
 	wantCode(t, fsm.WriteSnapshot(&file, s.Snapshot()), wire.Code_OK)
 	return file.Bytes()

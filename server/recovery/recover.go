@@ -37,7 +37,7 @@ type Recovery struct {
 // a new log. That cell serves once it has reconciled with all other cells.
 //
 // Errors: UNAVAILABLE (a node runs on the directory), BAD_REQUEST (it is not a
-// data directory), SNAPSHOT_BAD, INTERNAL (too little of the data can be read). Call it again
+// data directory, or c lacks Logins or TrustClock), SNAPSHOT_BAD, INTERNAL (too little of the data can be read). Call it again
 // if it was interrupted.
 func Recover(c NewCluster, dry bool) (Recovery, error) {
 	var out Recovery

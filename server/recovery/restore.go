@@ -17,7 +17,7 @@ import (
 // reads of r fail.
 //
 // Errors: SNAPSHOT_BAD, BAD_REQUEST (the directory is not empty, or a field
-// is invalid), UNKNOWN_CELL, WRONG_CLUSTER, UNAVAILABLE.
+// is invalid or missing), UNKNOWN_CELL, WRONG_CLUSTER, UNAVAILABLE.
 func Restore(ctx context.Context, c NewCluster, r io.Reader) (SnapshotInfo, error) {
 	var info SnapshotInfo
 	if err := restoreFile(ctx, c, r, c.lastStepOfRestore(&info)); err != nil {

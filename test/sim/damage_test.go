@@ -252,7 +252,7 @@ func testRecoverDamaged(t *testing.T, images crashImages) {
 	for name, want := range map[string]int64{"wal/vote.db": images.count, "wal/wal-meta.db": images.count, "cluster.json": images.count, "wal": 0} {
 		t.Run(name, func(t *testing.T) {
 			onRealFiles(t, images.busy, func(s *stage) {
-				offline := recovery.NewCluster{Data: filepath.Join(s.dir, "n1"), PKI: s.pki()}
+				offline := recovery.NewCluster{Data: filepath.Join(s.dir, "n1"), PKI: s.pki(), TrustClock: true} // time is virtual
 				rig.Must(s.t, os.RemoveAll(filepath.Join(offline.Data, name)))
 				before := raftFiles(s.t, offline.Data)
 				found, err := recovery.Recover(offline, true)
