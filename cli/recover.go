@@ -60,7 +60,7 @@ func newRecoverCmd(con *console) *cobra.Command {
 					)
 				}
 				printSnapshotText(w, out.After)
-				printClockNote(w, out.Before.Date)
+				printClockNote(w, out.Before.Date, "correct it before you start the node")
 			})
 		} else {
 			fmt.Fprintf(con.Stdout, "node %s holds:\n", out.Node)
@@ -75,7 +75,7 @@ func newRecoverCmd(con *console) *cobra.Command {
 			if out.Damage != "" {
 				fmt.Fprintf(con.Stdout, "entries behind that index may be lost, because %s\n", out.Damage)
 			}
-			printClockNote(con.Stdout, out.Before.Date)
+			printClockNote(con.Stdout, out.Before.Date, "correct it before you add --yes")
 		}
 		if !yes {
 			return markPrintedIf(con.global.json, localError{

@@ -140,17 +140,19 @@ func addNewClusterFlags(cmd *cobra.Command, c *recovery.NewCluster) {
 	_ = cmd.MarkFlagRequired("data")
 }
 
-// printClockNote asks the operator to check the clock that a new cluster will follow. date is that of its state.
-func printClockNote(w io.Writer, date time.Time) {
+// printClockNote asks the operator to check the clock that a new cluster will follow. date is that of its state, and
+// remedy says what to do about a wrong clock.
+func printClockNote(w io.Writer, date time.Time, remedy string) {
 	if date.IsZero() {
 		return
 	}
 	fmt.Fprintf(
 		w,
 		"\nThe state is of %s, and this machine's clock shows %s.\n"+
-			"If the clock is wrong, correct it before you start the node, because sessions and tokens end by it.\n",
+			"Sessions and tokens will end by this clock. If it is wrong, %s.\n",
 		archive.FormatTime(date),
 		archive.FormatTime(time.Now()),
+		remedy,
 	)
 }
 

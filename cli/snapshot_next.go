@@ -138,7 +138,7 @@ func printRestored(w io.Writer, r restoredJSON) {
 	if r.ReachedIndex != 0 {
 		fmt.Fprintf(w, "reached      %s, index %d of cluster %s\n", archive.FormatTime(r.ReachedTime), r.ReachedIndex, r.FromCluster)
 	}
-	printClockNote(w, r.Date)
+	printClockNote(w, r.Date, "correct it, empty the data directory, and restore again")
 	if r.CountsTime {
 		fmt.Fprintln(w, "\nThe time since that state counts, so sessions expire at once if their TTL has passed meanwhile.")
 	} else {

@@ -43,6 +43,12 @@ func (s *timedStore) sync(readings clockReadings) int64 {
 	return int64(s.JumpedUS() - before)
 }
 
+// syncOne is sync for a cluster of one voter, whose clock is aheadUS ahead of today.
+func (s *timedStore) syncOne(voter string, aheadUS int64, wasServed bool) int64 {
+	offsets := map[string]wallOffset{voter: {today + aheadUS, today + aheadUS}}
+	return s.sync(clockReadings{voters: []string{voter}, offsets: offsets, wasServed: wasServed})
+}
+
 // TestJumpIsAtMostItsOutage: three clocks differ by up to 1.5 s, or by hours. Any two of them respond, and each read takes
 // some time. Now and then a voter is replaced.
 func TestJumpIsAtMostItsOutage(t *testing.T) {
@@ -111,6 +117,7 @@ func TestGapsOfARunningCluster(t *testing.T) {
 		"set right long ago":                  {steps: []step{all(-hour), {by: all(3 * hour).by, after: 2 * day}}, jumped: 3 * hour},
 		"a correction earns nothing":          {steps: []step{all(hour), all(-hour), all(3 * hour)}, jumped: 4 * hour},
 		"set right by a power cut":            {isFoundedAlone: true, steps: []step{joined(0, 3*hour), {by: each(2*hour, silent, -hour).by, isOutage: true}, joined(2*hour, 0)}, jumped: 2 * hour},
+		"set roughly by a power cut":          {isFoundedAlone: true, steps: []step{joined(0, 3*hour), {by: each(2*hour, silent, 5*second-hour).by, isOutage: true}, joined(2*hour, 0)}, jumped: 2 * hour},
 		"far ahead":                           {steps: []step{all(2 * day)}, pending: 2 * day},
 		"far ahead and taken back":            {steps: []step{all(-hour), all(2 * day), all(-2 * day), all(hour)}},
 		"ahead by different amounts":          {steps: []step{each(0, hour, 2*hour)}, jumped: hour},
@@ -180,13 +187,27 @@ func TestNewClusterGetsADateFromClocksThatDisagree(t *testing.T) {
 func TestSlowClockOfRestoredClusterIsCorrected(t *testing.T) {
 	const hour = 3600_000_000
 	s := newTimedStore()
-	read := func(voter string, us int64, wasServed bool) int64 {
-		offsets := map[string]wallOffset{voter: {today + us, today + us}}
-		return s.sync(clockReadings{voters: []string{voter}, offsets: offsets, wasServed: wasServed})
-	}
-	read("old", 0, true)
-	if jump := read("new", -2*hour, false) + read("new", hour, true); !isWithin(jump, hour, time.Second) {
+	s.syncOne("old", 0, true)
+	if jump := s.syncOne("new", -2*hour, false) + s.syncOne("new", hour, true); !isWithin(jump, hour, time.Second) {
 		t.Errorf("log time has jumped by %d µs", jump)
+	}
+}
+
+// The clock steps back by three hours. Ten minutes later, the cluster is recovered or restored on a right clock.
+func TestRecoveryRemembersAStepBack(t *testing.T) {
+	const minute, hour = 60_000_000, 3600_000_000
+	for _, voter := range []string{"old", "new"} {
+		s := newTimedStore()
+		s.syncOne("old", 0, true)
+		s.syncOne("old", -3*hour, true)
+		id := []byte("a new cluster id")
+		recovery := store.Recovery{ClusterID: id, Nonce: id, Root: make([]byte, wire.WrappedRootBytes), Voter: voter, Index: s.Index() + 1}
+		if err := s.RecoverAsNewCluster(recovery); err != nil {
+			t.Fatal(err)
+		}
+		if jump := s.syncOne(voter, 10*minute, false); !isWithin(jump, 10*minute, time.Second) {
+			t.Errorf("with the voter %s, log time has jumped by %d µs", voter, jump)
+		}
 	}
 }
 

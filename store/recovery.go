@@ -98,7 +98,7 @@ func (s *Store) RecoverAsNewCluster(b Recovery) error {
 		if clock := row.WallClock; clock != nil {
 			clock.PendingUs, clock.PendingSinceUs = 0, 0
 			clock.Wait = 0
-			clock.Clocks = nil // the voter's clock now counts as right, so it measures the outage from the cluster's date
+			clock.Clocks = []*wire.VoterClock{recordOfDate(clock, b.Voter)}
 			clock.ConfirmedUs = uint64(max(b.WallUS-int64(tx.EntryTimeUS())-clock.OffsetUs, 0))
 		}
 		if b.PredatesLockOut && slices.ContainsFunc(row.Access.GetRules(), func(r *wire.AccessRule) bool { return r.GetMaker() != "" }) {
@@ -136,6 +136,18 @@ func (s *Store) RecoverAsNewCluster(b Recovery) error {
 	}
 	s.machine.Commit()
 	return nil
+}
+
+// recordOfDate returns the record for the clock of a new cluster's voter. That clock counts as right, so it measures the outage
+// from the former cluster's date. If all clocks that showed that date had stepped back, it can undo their step.
+func recordOfDate(clock *wire.WallClock, voter string) *wire.VoterClock {
+	record := &wire.VoterClock{Node: voter, OffsetUs: clock.GetOffsetUs()}
+	atDate := slices.DeleteFunc(slices.Clone(clock.GetClocks()), func(c *wire.VoterClock) bool { return !clock.ShowsDate(c) })
+	if len(atDate) > 0 {
+		least := slices.MinFunc(atDate, func(a, b *wire.VoterClock) int { return cmp.Compare(a.GetBehindUs(), b.GetBehindUs()) })
+		record.BehindUs, record.RecentUntilUs = least.GetBehindUs(), least.GetRecentUntilUs()
+	}
+	return record
 }
 
 // endMigrationsAndJobs aborts all migrations that have not pivoted, completes those that have, and cancels all drains

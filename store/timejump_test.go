@@ -106,7 +106,7 @@ func TestRecoveryForgetsTheErrorOfASurvivorsClock(t *testing.T) {
 	if err := h.s.RecoverAsNewCluster(restore); err != nil {
 		t.Fatal(err)
 	}
-	if clock := h.s.WallClock(); clock.GetConfirmedUs() != second || clock.ClockOf(restore.Voter) != nil {
+	if clock := h.s.WallClock(); clock.GetConfirmedUs() != second || clock.ClockOf(restore.Voter).GetOffsetUs() != clock.GetOffsetUs() {
 		t.Errorf("the record is %v", clock)
 	}
 }

@@ -256,6 +256,8 @@ const (
 	TimeJumpMax = 24 * time.Hour
 	// AgreedTimeJumpMax replaces TimeJumpMax after an outage, if the clocks of a majority of several voters agree.
 	AgreedTimeJumpMax = 30 * 24 * time.Hour
+	// DateTolerance is the largest error with which a clock still counts as right in a restore or a recovery.
+	DateTolerance = time.Minute
 )
 
 // JumpLimitUS returns the longest jump of log time after an outage that needs no operator, in microseconds. several says that
@@ -266,6 +268,11 @@ func (c *WallClock) JumpLimitUS(several bool) int64 {
 		limit = AgreedTimeJumpMax
 	}
 	return limit.Microseconds() + int64(c.GetConfirmedUs())
+}
+
+// ShowsDate reports whether a voter's record is within DateTolerance of the cluster's date.
+func (c *WallClock) ShowsDate(record *VoterClock) bool {
+	return max(record.GetOffsetUs()-c.GetOffsetUs(), c.GetOffsetUs()-record.GetOffsetUs()) <= DateTolerance.Microseconds()
 }
 
 // ClockOf returns the record of a voter's clock, or nil.

@@ -1,7 +1,6 @@
 package recovery
 
 import (
-	"fmt"
 	"time"
 
 	"github.com/baton-cluster/baton/internal/wire"
@@ -10,9 +9,6 @@ import (
 
 // A new cluster has one voter, so no majority can outvote a wrong clock. It takes this machine's clock for the date. If the
 // former state gives a reason to doubt that clock, only the operator can tell whether it is right.
-
-// clockTolerance is the largest error of a clock that is no reason for doubt.
-const clockTolerance = time.Minute
 
 // dateOf returns the cluster's date at the last entry of a state, or the zero time if the cluster had none.
 func dateOf(st *store.Store) time.Time {
@@ -29,26 +25,24 @@ func (c NewCluster) checkClock(st *store.Store, survivor string, now time.Time) 
 	if c.TrustClock || date.IsZero() {
 		return nil
 	}
-	var offBy time.Duration
-	if record := clocks.ClockOf(survivor); record != nil {
-		offBy = (time.Duration(record.GetOffsetUs()-clocks.GetOffsetUs()) * time.Microsecond).Abs()
-	}
 	var doubt string
-	switch gap := now.Sub(date); {
-	case gap < -clockTolerance:
-		doubt = "which is before the date of this state, " + date.Format(time.RFC3339)
+	switch gap, record := now.Sub(date), clocks.ClockOf(survivor); {
+	case gap < -wire.DateTolerance:
+		doubt = "the clock is behind the state"
 	case survivor != "" && gap > wire.TimeJumpMax:
-		doubt = "which is over a day after the date of this state, " + date.Format(time.RFC3339)
-	case offBy > clockTolerance:
-		doubt = fmt.Sprintf("and was %v off when the cluster last ran", offBy.Round(time.Second))
+		doubt = "the clock is over a day ahead of the state"
+	case record != nil && !clocks.ShowsDate(record):
+		shown := date.Add(time.Duration(record.GetOffsetUs()-clocks.GetOffsetUs()) * time.Microsecond)
+		doubt = "at the time of the state, this clock showed " + shown.Format(time.RFC3339)
 	default:
 		return nil
 	}
 	return wire.Errorf(
 		wire.Code_BAD_REQUEST,
-		"this machine's clock shows %s, %s; a wrong clock would end sessions and tokens early, or keep them too long: "+
-			"correct the clock, and add --trust-clock once it is right",
+		"this machine's clock shows %s, and the state is of %s: %s. Sessions and tokens will end by this clock. "+
+			"If it is wrong, correct it and run this again; if it is right, add --trust-clock",
 		now.UTC().Format(time.RFC3339),
+		date.Format(time.RFC3339),
 		doubt,
 	)
 }
