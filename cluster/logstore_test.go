@@ -32,13 +32,13 @@ func TestSnapshotReplacesLog(t *testing.T) {
 		away.close()
 		waitReady(t, others...)
 		write(others[0])
+		sameState(t, others)
 		for _, n := range others {
+			_, applied, _ := n.c.FSM().HashAt(0)
 			rig.Must(t, n.c.TakeSnapshot())
 			// As after a long time: the log no longer has the entries that the
 			// absent node needs.
-			last, err := n.c.log.LastIndex()
-			rig.Must(t, err)
-			rig.Must(t, n.c.log.DeleteRange(1, last-1))
+			rig.Must(t, n.c.log.DeleteRange(1, applied-1))
 		}
 		for range 2 {
 			away.mustOpen(3, addrs...)

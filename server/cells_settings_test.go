@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -196,10 +197,10 @@ func (c *settingsTest) checkStoppedSecondCell(room *baton.Session) {
 	rig.Must(t, err)
 	change, err := c.inFirst.RevokeAPIToken(c.ctx, "early")
 	rig.Must(t, err)
-	out, err := c.inFirst.Disconnect(c.ctx, admin.DisconnectRequest{Identity: "eve"})
-	rig.Must(t, err)
-	if info.MissingIn != "cell c1" || !slices.Contains(change.Unreachable, "cell c1") || !slices.Contains(out.Unreachable, "cell c1") {
-		t.Errorf("the stopped cell is not named in %+v, %+v, %+v", info, change, out)
+	_, err = c.inFirst.Disconnect(c.ctx, admin.DisconnectRequest{Identity: "eve"})
+	wantCode(t, err, wire.Code_CONDITION_FAILED) // the revocation holds, but the stopped cell may have logins of hers
+	if info.MissingIn != "cell c1" || !slices.Contains(change.Unreachable, "cell c1") || !strings.Contains(err.Error(), "cell c1") {
+		t.Errorf("the stopped cell is not named in %+v, %+v, %v", info, change, err)
 	}
 	_, err = c.inFirst.RotateKeys(c.ctx, admin.KeyRotation{})
 	rig.Must(t, err)

@@ -1,6 +1,9 @@
 package httpapi_test
 
 import (
+	"crypto/sha256"
+	"encoding/base64"
+	"encoding/json"
 	"fmt"
 	"net/http"
 	"strings"
@@ -29,6 +32,8 @@ func testWebLogins(t *testing.T, b client) {
 	if r := b.expect("200", shop+"list", `{"user":"ada"}`); !strings.Contains(r.body, id) || strings.Contains(r.body, "first") {
 		t.Errorf("a list gives %s", r.body)
 	}
+	b.expect(`200 {"outcome":"done","ended":[1,2]}`, shop+"check",
+		`{"logins":[{"cookie":"first","user":"ada"},{"cookie":"first","user":"bob"},{"cookie":"never","user":"ada"}]}`)
 
 	blog := b.as(b.c.createToken(t, admin.APITokenRequest{Name: "blog", Prefix: "login:blog:"}))
 	reader := b.as(b.c.createToken(t, admin.APITokenRequest{Name: "login-reader", Permission: "listen"}))
@@ -47,6 +52,21 @@ func testWebLogins(t *testing.T, b client) {
 	if r := keyed("4").expect("200", shop+"end", `{"cookie":"second","loaded_user":"ada"}`); r.field("outcome") != "done" {
 		t.Errorf("a late copy has ended a later login: %s", r.body)
 	}
+}
+
+func testLoginImport(t *testing.T, b client) {
+	const moved = "POST /v1/logins/moved/"
+	var begun struct{ Run uint64 }
+	rig.Must(t, json.Unmarshal([]byte(b.expect("200", moved+"import", `{}`).body), &begun))
+	hash := sha256.Sum256([]byte("former"))
+	login := fmt.Sprintf(`{"cookie_sha256":%q,"user":"ada","value":"MQ==","ttl_ms":60000}`, base64.StdEncoding.EncodeToString(hash[:]))
+	b.at(1).expect("200", moved+"import", fmt.Sprintf(`{"run":%d,"logins":[%s]}`, begun.Run, login))
+	b.expect("200", moved+"import", fmt.Sprintf(`{"run":%d,"finish":true}`, begun.Run))
+	if r := b.at(2).expect("200", moved+"load", `{"cookie":"former"}`); r.field("user") != "ada" {
+		t.Errorf("a load gives %s", r.body)
+	}
+	b.with("Idempotency-Key", "logout").expect("200", moved+"end", `{"cookie":"former","loaded_user":"ada"}`)
+	b.expect("409 condition_failed", moved+"import", `{}`)
 }
 
 // socket is a back end's socket that has one request at a time.
