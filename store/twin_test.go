@@ -956,8 +956,9 @@ func (w *twin) checkSpace(r, before *wire.SessionRow, c *wire.Write, old twinClu
 		}
 		return wire.Code_OK
 	}
+	fixed := uint64(2048 + len(r.Id) + len(r.Identity) + len(r.Address))
 	if c.GetDelivery() != nil && !c.GetDelivery().Stays && !setsTimer(c) && r.IsExpiring { // it may send what its end frees
-		freed := uint64(2048+len(r.Id)+len(r.Identity)+len(r.Address)) + twinStoredBytes(before)
+		freed := fixed + twinStoredBytes(before)
 		if over && !deletes && (used-w.cluster.BytesUsed > freed || !w.sendsLittle(c)) {
 			return wire.Code_BUDGET_EXCEEDED
 		}
@@ -970,7 +971,7 @@ func (w *twin) checkSpace(r, before *wire.SessionRow, c *wire.Write, old twinClu
 	identity, address := r.Identity, r.Address
 	isLeave := len(c.Members) > 0 && c.Members[0].Delete
 	isOfBackEnd := node != nil && node.Report == nil && !isLeave
-	if isOfBackEnd && twinStoredBytes(r) <= 4096 && w.cluster.BytesUsed <= old.BytesUsed+4096 { // only its token's quota applies
+	if isOfBackEnd && fixed+twinStoredBytes(r) <= 4096 && w.cluster.BytesUsed <= old.BytesUsed+4096 { // only its token's quota applies
 		identity, address = "", nil
 	}
 	if w.cluster.BytesUsed > old.BytesUsed && !deletes && !node.GetRefused() && !r.Closing && !c.Close &&
