@@ -270,7 +270,7 @@ func (c *WallClock) JumpLimitUS(several bool) int64 {
 	return limit.Microseconds() + int64(c.GetConfirmedUs())
 }
 
-// ShowsDate reports whether a voter's record is within DateTolerance of the cluster's date.
+// ShowsDate reports whether a voter's clock, as last recorded, is within DateTolerance of the cluster's time of day.
 func (c *WallClock) ShowsDate(record *VoterClock) bool {
 	return max(record.GetOffsetUs()-c.GetOffsetUs(), c.GetOffsetUs()-record.GetOffsetUs()) <= DateTolerance.Microseconds()
 }

@@ -19,7 +19,8 @@ func dateOf(st *store.Store) time.Time {
 }
 
 // checkClock returns BAD_REQUEST if a state gives a reason to doubt that the date is now, unless the operator trusts the clock.
-// survivor is the id of the node that Recover works on, or "" in a restore, whose backup may have any age.
+// survivor is the id of the node that Recover works on, or "" in a restore. Only Recover doubts a long gap, because an old
+// backup is normal.
 func (c NewCluster) checkClock(st *store.Store, survivor string, now time.Time) error {
 	date, clocks := dateOf(st), st.WallClock()
 	if c.TrustClock || date.IsZero() {

@@ -56,8 +56,9 @@ type NewCluster struct {
 	CountTime bool
 	// Logins is KeepLogins or EndLogins. It is required if the state has logins of web servers.
 	Logins string
-	// TrustClock states that this machine's clock is right. It is required if the clock shows a time before the state's
-	// date. Recover also requires it over a day after that date, and if the node's clock was wrong when the cluster last ran.
+	// TrustClock states that this machine's clock is right. Without it, Restore and Recover refuse a clock that shows a
+	// time before the last entry of the former cluster's state. Recover also refuses a clock that shows a time over a day
+	// after that entry, or that the former cluster has recorded as wrong.
 	TrustClock bool
 
 	// The remaining fields are for Restore in a cluster of several cells.
