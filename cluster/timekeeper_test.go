@@ -133,6 +133,8 @@ func TestGapsOfARunningCluster(t *testing.T) {
 		"two join behind, then a gap":         {isFoundedAlone: true, steps: []step{joined(-3*hour, -3*hour), all(hour)}, jumped: hour},
 		"never agreed, one is ahead":          {isFoundedAlone: true, steps: []step{joined(-hour, hour), {by: [3]time.Duration{3 * day}}}},
 		"never agreed, and far ahead":         {isFoundedAlone: true, steps: []step{joined(-hour, hour), all(4 * day)}, pending: 4 * day},
+		"an outage like a correction":         {isFoundedAlone: true, steps: []step{joined(-hour, 0), {by: each(hour, hour, silent).by, isOutage: true}}},
+		"it counts with the third voter":      {isFoundedAlone: true, steps: []step{joined(-hour, 0), {by: each(hour, hour, silent).by, isOutage: true}, joined(0, hour)}, jumped: hour},
 		"one behind, and then silent":         {steps: []step{each(0, -9*day, silent), {by: [3]time.Duration{0, 9 * day}}}},
 	} {
 		s := newTimedStore()

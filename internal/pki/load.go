@@ -265,8 +265,14 @@ func checkValidityPeriod(path string, cert *x509.Certificate, now time.Time) err
 		)
 	}
 	if now.Before(cert.NotBefore) {
-		return newError(Expired, path, "%s is not valid before %s; correct this machine's clock: it shows %s",
-			path, cert.NotBefore.UTC().Format(time.RFC3339), now.UTC().Format(time.RFC3339))
+		return newError(
+			Expired,
+			path,
+			"%s is not valid before %s; correct this machine's clock: it shows %s (or, if that is right, renew the certificate with `baton pki renew` where the authority's key is)",
+			path,
+			cert.NotBefore.UTC().Format(time.RFC3339),
+			now.UTC().Format(time.RFC3339),
+		)
 	}
 	return nil
 }
