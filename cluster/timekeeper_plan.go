@@ -20,9 +20,10 @@ func planSyncTime(recorded *wire.WallClock, report clockReport) []*wire.SyncTime
 	gapUS := clocks.gapUS(report.quorum())
 	// The date also moves if voters with other clocks join. That is no gap, but it ends what has a deadline.
 	aheadUS := max(gapUS, report.low-undoneUS-p.offsetUS, 0)
-	// No voter joins during an outage, so then the whole move of the date counts. The records may show less, because a
-	// clock that was ahead is often set right when its machine boots.
-	if !report.wasServed && aheadUS-gapUS > sameStepWithin.Microseconds() {
+	// After an outage, a date on which a majority agrees counts in full. The records may show less, because a clock that was
+	// ahead is often set right when its machine boots. The median of clocks that disagree proves nothing: it also moves with a
+	// voter that has joined just before the outage.
+	if !report.wasServed && !report.disagree {
 		gapUS = aheadUS
 	}
 	if wait := findWait(recorded, report, aheadUS); wait != wire.JumpWait_JUMP_WAIT_UNSPECIFIED {

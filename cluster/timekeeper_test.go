@@ -49,6 +49,16 @@ func (s *timedStore) syncOne(voter string, aheadUS int64, wasServed bool) int64 
 	return s.sync(clockReadings{voters: []string{voter}, offsets: offsets, wasServed: wasServed})
 }
 
+// recoverOn makes the store that of a new cluster with one voter, as a recovery or a restore does.
+func (s *timedStore) recoverOn(t *testing.T, voter string) {
+	t.Helper()
+	id := []byte("a new cluster id")
+	recovery := store.Recovery{ClusterID: id, Nonce: id, Root: make([]byte, wire.WrappedRootBytes), Voter: voter, Index: s.Index() + 1}
+	if err := s.RecoverAsNewCluster(recovery); err != nil {
+		t.Fatal(err)
+	}
+}
+
 // TestJumpIsAtMostItsOutage: three clocks differ by up to 1.5 s, or by hours. Any two of them respond, and each read takes
 // some time. Now and then a voter is replaced.
 func TestJumpIsAtMostItsOutage(t *testing.T) {
@@ -77,6 +87,35 @@ func TestJumpIsAtMostItsOutage(t *testing.T) {
 				if jump := read(3, true); jump > 0 {
 					t.Fatalf("log time has jumped by %d µs for a new voter", jump)
 				}
+			}
+		}
+	}
+}
+
+// TestVoterJoinsJustBeforeAnOutage: three clocks differ by hours. Again and again, a voter is replaced, and the cluster
+// goes down before it has read the new clock.
+func TestVoterJoinsJustBeforeAnOutage(t *testing.T) {
+	const outage, spread = 30_000_000, 12 * 3600_000_000
+	rng := rand.New(rand.NewPCG(1, 2))
+	for range 200 {
+		s, voters := newTimedStore(), []string{"a", "b", "c"}
+		offsets := []int64{today, today + rng.Int64N(spread), today + rng.Int64N(spread)}
+		read := func(responses int, wasServed bool) int64 {
+			readings := clockReadings{voters: voters, offsets: map[string]wallOffset{}, wasServed: wasServed}
+			for _, i := range rng.Perm(3)[:responses] {
+				readings.offsets[voters[i]] = wallOffset{offsets[i], offsets[i]}
+			}
+			return s.sync(readings)
+		}
+		read(3, true)
+		for n := range 10 {
+			replaced := rng.IntN(3)
+			voters[replaced], offsets[replaced] = fmt.Sprint("new", n), today+rng.Int64N(spread)
+			for i := range offsets {
+				offsets[i] += outage
+			}
+			if jump := read(2+rng.IntN(2), false) + read(3, true); jump > outage {
+				t.Fatalf("log time has jumped by %d µs after an outage of %d µs", jump, outage)
 			}
 		}
 	}
@@ -117,7 +156,8 @@ func TestGapsOfARunningCluster(t *testing.T) {
 		"set right long ago":                  {steps: []step{all(-hour), {by: all(3 * hour).by, after: 2 * day}}, jumped: 3 * hour},
 		"a correction earns nothing":          {steps: []step{all(hour), all(-hour), all(3 * hour)}, jumped: 4 * hour},
 		"set right by a power cut":            {isFoundedAlone: true, steps: []step{joined(0, 3*hour), {by: each(2*hour, silent, -hour).by, isOutage: true}, joined(2*hour, 0)}, jumped: 2 * hour},
-		"set roughly by a power cut":          {isFoundedAlone: true, steps: []step{joined(0, 3*hour), {by: each(2*hour, silent, 5*second-hour).by, isOutage: true}, joined(2*hour, 0)}, jumped: 2 * hour},
+		"joins just before a power cut":       {isFoundedAlone: true, steps: []step{joined(0, silent), {by: each(silent, hour, hour).by, isOutage: true}}, jumped: hour},
+		"joins ahead before a power cut":      {isFoundedAlone: true, steps: []step{joined(hour, silent), {by: each(silent, hour, 5*hour).by, isOutage: true}, each(hour, 0, 0)}},
 		"far ahead":                           {steps: []step{all(2 * day)}, pending: 2 * day},
 		"far ahead and taken back":            {steps: []step{all(-hour), all(2 * day), all(-2 * day), all(hour)}},
 		"ahead by different amounts":          {steps: []step{each(0, hour, 2*hour)}, jumped: hour},
@@ -190,6 +230,7 @@ func TestSlowClockOfRestoredClusterIsCorrected(t *testing.T) {
 	const hour = 3600_000_000
 	s := newTimedStore()
 	s.syncOne("old", 0, true)
+	s.recoverOn(t, "new")
 	if jump := s.syncOne("new", -2*hour, false) + s.syncOne("new", hour, true); !isWithin(jump, hour, time.Second) {
 		t.Errorf("log time has jumped by %d µs", jump)
 	}
@@ -202,11 +243,7 @@ func TestRecoveryRemembersAStepBack(t *testing.T) {
 		s := newTimedStore()
 		s.syncOne("old", 0, true)
 		s.syncOne("old", -3*hour, true)
-		id := []byte("a new cluster id")
-		recovery := store.Recovery{ClusterID: id, Nonce: id, Root: make([]byte, wire.WrappedRootBytes), Voter: voter, Index: s.Index() + 1}
-		if err := s.RecoverAsNewCluster(recovery); err != nil {
-			t.Fatal(err)
-		}
+		s.recoverOn(t, voter)
 		if jump := s.syncOne(voter, 10*minute, false); !isWithin(jump, 10*minute, time.Second) {
 			t.Errorf("with the voter %s, log time has jumped by %d µs", voter, jump)
 		}

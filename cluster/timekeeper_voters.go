@@ -37,9 +37,7 @@ type voterClock struct {
 // voterClocks lists the voters' clocks. It omits a voter that has no record and has not responded.
 type voterClocks []voterClock
 
-// newVoterClocks pairs the readings with their records. A voter that joins a running cluster gets its reading as its record,
-// and so shows no gap. A voter that is first read after an outage, as in a restore, gets the cluster's recorded offset
-// instead, so that it measures the outage.
+// newVoterClocks pairs the readings with their records. A new voter gets its reading as its record, and so shows no gap.
 func newVoterClocks(recorded *wire.WallClock, readings clockReadings) (clocks voterClocks) {
 	for _, id := range readings.voters {
 		c := voterClock{VoterClock: &wire.VoterClock{Node: id, OffsetUs: recorded.GetOffsetUs()}}
@@ -49,7 +47,7 @@ func newVoterClocks(recorded *wire.WallClock, readings clockReadings) (clocks vo
 			c.VoterClock = proto.CloneOf(record)
 		case !c.isRead:
 			continue
-		case recorded == nil || readings.wasServed:
+		default:
 			c.OffsetUs += c.aheadUS()
 			if behindUS := recorded.GetOffsetUs() - c.OffsetUs; behindUS > sameStepWithin.Microseconds() {
 				c.BehindUs = behindUS
@@ -116,6 +114,7 @@ func (v voterClocks) gapUS(quorum int) int64 {
 func (v voterClocks) follow(report clockReport, recorded *wire.WallClock, dateUS int64) (records []*wire.VoterClock) {
 	var drifts []int64
 	var kept voterClocks
+	hasNewVoter := slices.ContainsFunc(v, func(c voterClock) bool { return recorded.ClockOf(c.Node) == nil })
 	for _, c := range v {
 		records = append(records, c.VoterClock)
 		aheadUS := c.aheadUS()
@@ -124,6 +123,8 @@ func (v voterClocks) follow(report clockReport, recorded *wire.WallClock, dateUS
 			drifts = append(drifts, aheadUS)
 		case c.isRead && aheadUS < 0:
 			c.noteStepBack(-aheadUS, wasKnownWrong(recorded, c.Node, -aheadUS, report.quorum()), report.entryTimeUS)
+		case c.isRead && hasNewVoter:
+			// A new voter cannot confirm a gap. If this clock kept it, log time would jump later, after new deadlines were set.
 		case c.isRead:
 			// A clock that has moved ahead alone keeps the gap by which it is ahead of the date. The others may follow one by one.
 			aheadUS = min(aheadUS, max(dateUS-c.OffsetUs, 0))
