@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -31,7 +32,7 @@ const (
 	// The pause doubles up to wallCheckEvery.
 	wallCheckPoll = time.Second
 	// ownClockPoll is the interval at which the leader looks whether its own wall clock has stepped ahead, as after a
-	// suspend. It then reads the voters' clocks at once.
+	// suspend, or the voters have changed. It then reads the voters' clocks at once.
 	ownClockPoll = 250 * time.Millisecond
 	// wallReadTimeout limits how long the leader waits for the voters to report their wall clocks.
 	wallReadTimeout = 2 * time.Second
@@ -120,6 +121,11 @@ func (c *Cluster) WaitingLogTimeUS() uint64 {
 func (k *timeKeeper) recorded() (clock *wire.WallClock) {
 	k.view(func(s *state.Reader) { clock = s.WallClock() })
 	return clock
+}
+
+func (k *timeKeeper) voters() (ids []string) {
+	k.view(func(s *state.Reader) { _, ids = s.Voters() })
+	return ids
 }
 
 // pendingError returns the error that tells the operator of a pending jump, or nil if this node's replica has none.
@@ -261,7 +267,8 @@ func (k *timeKeeper) run(ctx context.Context) {
 	commit := func(cmds []*wire.Command) ([]*wire.Result, error) { return k.group.ProposeWait(ctx, cmds...) }
 	for pause := wallCheckPoll; r != nil && ctx.Err() == nil; pause = min(2*pause, wallCheckEvery) {
 		ownUS := k.ownOffsetUS(r)
-		if k.check(k.readClocks(r, wallReadTimeout, true), commit) == nil {
+		readings := k.readClocks(r, wallReadTimeout, true)
+		if k.check(readings, commit) == nil {
 			pause = wallCheckEvery
 		}
 		if k.pendingError() != nil {
@@ -270,6 +277,9 @@ func (k *timeKeeper) run(ctx context.Context) {
 		}
 		for until := k.clock.Now() + pause; k.clock.Now() < until; {
 			if env.Sleep(ctx, k.clock, ownClockPoll) != nil || k.ownOffsetUS(r)-ownUS >= wire.TimeJumpMin.Microseconds() {
+				break
+			}
+			if !slices.Equal(k.voters(), readings.voters) { // a new voter measures no outage until it has a record
 				break
 			}
 		}

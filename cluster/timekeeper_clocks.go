@@ -98,9 +98,7 @@ func (c *Cluster) CheckOwnClock(ctx context.Context, tolerance time.Duration) er
 	if recorded := k.recorded(); recorded != nil && ownUS-recorded.GetOffsetUs() > wire.TimeJumpMax.Microseconds() {
 		return errors.New("this node's clock is more than a day ahead of the cluster's date")
 	}
-	var voters []string
-	k.view(func(s *state.Reader) { _, voters = s.Voters() })
-	agreeing := 0
+	voters, agreeing := k.voters(), 0
 	for _, id := range voters {
 		timed, cancel := context.WithTimeout(ctx, wallReadTimeout)
 		resp, err := k.requestClock(timed, id, &wire.WallClockReq{})

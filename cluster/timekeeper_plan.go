@@ -20,12 +20,6 @@ func planSyncTime(recorded *wire.WallClock, report clockReport) []*wire.SyncTime
 	gapUS := clocks.gapUS(report.quorum())
 	// The date also moves if voters with other clocks join. That is no gap, but it ends what has a deadline.
 	aheadUS := max(gapUS, report.low-undoneUS-p.offsetUS, 0)
-	// After an outage, a date on which a majority agrees counts in full. The records may show less, because a clock that was
-	// ahead is often set right when its machine boots. The median of clocks that disagree proves nothing: it also moves with a
-	// voter that has joined just before the outage.
-	if !report.wasServed && !report.disagree {
-		gapUS = aheadUS
-	}
 	if wait := findWait(recorded, report, aheadUS); wait != wire.JumpWait_JUMP_WAIT_UNSPECIFIED {
 		if startUS := report.low - aheadUS; startUS-p.offsetUS > sameStepWithin.Microseconds() {
 			p.adjust(startUS) // so that the operator is shown the clocks' date
@@ -41,10 +35,9 @@ func planSyncTime(recorded *wire.WallClock, report clockReport) []*wire.SyncTime
 		if report.isTrusted {
 			jump.Decision = wire.JumpDecision_JUMP_DECISION_CONFIRM
 		}
-		for _, c := range clocks {
-			c.OffsetUs += gapUS
-		}
+		clocks.addJump(gapUS)
 	}
+	clocks.noteJoinsBehind(p.offsetUS)
 	dateUS := report.dateUS(p.offsetUS)
 	records := clocks.follow(report, recorded, dateUS)
 	isCurrent := !hasDrifted(p.offsetUS, dateUS) && slices.EqualFunc(recorded.GetClocks(), records, isSameClock)

@@ -32,6 +32,7 @@ type voterClock struct {
 	*wire.VoterClock
 	reading wallOffset
 	isRead  bool // the voter has responded
+	isNew   bool // the log has no record of it yet
 }
 
 // voterClocks lists the voters' clocks. It omits a voter that has no record and has not responded.
@@ -40,18 +41,16 @@ type voterClocks []voterClock
 // newVoterClocks pairs the readings with their records. A new voter gets its reading as its record, and so shows no gap.
 func newVoterClocks(recorded *wire.WallClock, readings clockReadings) (clocks voterClocks) {
 	for _, id := range readings.voters {
-		c := voterClock{VoterClock: &wire.VoterClock{Node: id, OffsetUs: recorded.GetOffsetUs()}}
+		var c voterClock
 		c.reading, c.isRead = readings.offsets[id]
 		switch record := recorded.ClockOf(id); {
 		case record != nil:
 			c.VoterClock = proto.CloneOf(record)
-		case !c.isRead:
-			continue
+		case c.isRead:
+			c.VoterClock = &wire.VoterClock{Node: id, OffsetUs: c.reading.high + wallSlack.Microseconds()}
+			c.isNew = true
 		default:
-			c.OffsetUs += c.aheadUS()
-			if behindUS := recorded.GetOffsetUs() - c.OffsetUs; behindUS > sameStepWithin.Microseconds() {
-				c.BehindUs = behindUS
-			}
+			continue
 		}
 		clocks = append(clocks, c)
 	}
@@ -109,12 +108,30 @@ func (v voterClocks) gapUS(quorum int) int64 {
 	return v.majorityUS(quorum, func(c voterClock) int64 { return c.reading.low - c.OffsetUs })
 }
 
+// addJump adds a jump of log time to the records from before it.
+func (v voterClocks) addJump(jumpUS int64) {
+	for _, c := range v {
+		if !c.isNew {
+			c.OffsetUs += jumpUS
+		}
+	}
+}
+
+// noteJoinsBehind treats a new voter whose clock is behind the cluster's date as one that has stepped back.
+func (v voterClocks) noteJoinsBehind(dateUS int64) {
+	for _, c := range v {
+		if behindUS := dateUS - c.OffsetUs; c.isNew && behindUS > sameStepWithin.Microseconds() {
+			c.BehindUs = behindUS
+		}
+	}
+}
+
 // follow updates the records to the readings, and returns the records to commit. If log time has just jumped, the caller must
-// have added that jump to each record. dateUS is the cluster's new offset, by which deadlines pass.
+// have called addJump. dateUS is the cluster's new offset, by which deadlines pass.
 func (v voterClocks) follow(report clockReport, recorded *wire.WallClock, dateUS int64) (records []*wire.VoterClock) {
 	var drifts []int64
 	var kept voterClocks
-	hasNewVoter := slices.ContainsFunc(v, func(c voterClock) bool { return recorded.ClockOf(c.Node) == nil })
+	hasNewVoter := slices.ContainsFunc(v, func(c voterClock) bool { return c.isNew })
 	for _, c := range v {
 		records = append(records, c.VoterClock)
 		aheadUS := c.aheadUS()
@@ -147,9 +164,6 @@ func (v voterClocks) follow(report clockReport, recorded *wire.WallClock, dateUS
 // or the step takes back a jump of log time.
 func wasKnownWrong(recorded *wire.WallClock, voter string, lengthUS int64, quorum int) bool {
 	own, agreeing := recorded.ClockOf(voter), 0
-	if own == nil { // it began at the cluster's date
-		return false
-	}
 	for _, other := range recorded.GetClocks() {
 		if isWithin(other.GetOffsetUs(), own.GetOffsetUs(), sameStepWithin) {
 			agreeing++
