@@ -56,6 +56,7 @@ const (
 // jump comes before the new leader accepts its first command. If it is too long to trust, the leader accepts nothing until an
 // operator decides. And each reading records the offsets of a majority, while a jump is only as long as the gap that a
 // majority shows. One clock is in both majorities, so the jump is at most what that clock has measured as the outage.
+// DESIGN.md names the exception.
 //
 // A step ahead of the clocks while the cluster runs is an outage too, because the machines may have been suspended. If it
 // is too long to trust, the leader stops serving, and waits as after its election.

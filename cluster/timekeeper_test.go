@@ -121,6 +121,24 @@ func TestVoterJoinsJustBeforeAnOutage(t *testing.T) {
 	}
 }
 
+// One clock steps ahead alone, and the other voters then leave one by one.
+func TestLeavingVotersCauseNoJump(t *testing.T) {
+	const hour = 3600_000_000
+	s, voters := newTimedStore(), []string{"a", "b", "c"}
+	read := func(voters []string, firstAheadUS int64) int64 {
+		readings := clockReadings{voters: voters, offsets: map[string]wallOffset{}, wasServed: true}
+		for _, voter := range voters {
+			readings.offsets[voter] = wallOffset{today, today}
+		}
+		readings.offsets["a"] = wallOffset{today + firstAheadUS, today + firstAheadUS}
+		return s.sync(readings)
+	}
+	read(voters, 0)
+	if jump := read(voters, hour) + read(voters[:2], hour) + read(voters[:1], hour); jump != 0 {
+		t.Errorf("log time has jumped by %d µs", jump)
+	}
+}
+
 // TestGapsOfARunningCluster: each step moves the three clocks, and all but silent ones are read.
 func TestGapsOfARunningCluster(t *testing.T) {
 	const second, hour, day, silent = time.Second, time.Hour, 24 * time.Hour, time.Duration(1)

@@ -131,7 +131,7 @@ func (v voterClocks) noteJoinsBehind(dateUS int64) {
 func (v voterClocks) follow(report clockReport, recorded *wire.WallClock, dateUS int64) (records []*wire.VoterClock) {
 	var drifts []int64
 	var kept voterClocks
-	hasNewVoter := slices.ContainsFunc(v, func(c voterClock) bool { return c.isNew })
+	haveChanged := len(v) < len(recorded.GetClocks()) || slices.ContainsFunc(v, func(c voterClock) bool { return c.isNew })
 	for _, c := range v {
 		records = append(records, c.VoterClock)
 		aheadUS := c.aheadUS()
@@ -140,8 +140,8 @@ func (v voterClocks) follow(report clockReport, recorded *wire.WallClock, dateUS
 			drifts = append(drifts, aheadUS)
 		case c.isRead && aheadUS < 0:
 			c.noteStepBack(-aheadUS, wasKnownWrong(recorded, c.Node, -aheadUS, report.quorum()), report.entryTimeUS)
-		case c.isRead && hasNewVoter:
-			// A new voter cannot confirm a gap. If this clock kept it, log time would jump later, after new deadlines were set.
+		case c.isRead && haveChanged:
+			// The voters have changed. If this clock kept its gap, their next majority could make log time jump without an outage.
 		case c.isRead:
 			// A clock that has moved ahead alone keeps the gap by which it is ahead of the date. The others may follow one by one.
 			aheadUS = min(aheadUS, max(dateUS-c.OffsetUs, 0))
