@@ -88,6 +88,28 @@ func TestOneWrongClockExpiresNothing(t *testing.T) {
 	})
 }
 
+// TestNewVoterMeasuresAnOutage: the power fails a second after a spare has got its vote. Only it and one former voter return.
+func TestNewVoterMeasuresAnOutage(t *testing.T) {
+	sceneOf(t, lightLAN, func(s *stage) {
+		s.setClocksRight()
+		s.leave("s", 5*time.Minute)
+		leader, leaver, spare := s.leader(), s.followers()[0], s.spare()
+		time.Sleep(2 * time.Second) // until between two periodic readings of the clocks
+		rig.Must(t, leaver.node.Leave(s.c.within(patience)))
+		time.Sleep(time.Second)
+		for _, m := range s.machines {
+			m.stop(false)
+		}
+		time.Sleep(10 * time.Minute)
+		leader.boot()
+		spare.boot()
+		time.Sleep(30 * time.Second)
+		if s.exists("s") {
+			t.Errorf("the session has outlived its TTL: %+v", s.status().TimeJump)
+		}
+	})
+}
+
 const day = 24 * time.Hour
 
 // stepClocks moves the wall clocks of all machines.
