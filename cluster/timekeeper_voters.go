@@ -38,7 +38,8 @@ type voterClock struct {
 // voterClocks lists the voters' clocks. It omits a voter that has no record and has not responded.
 type voterClocks []voterClock
 
-// newVoterClocks pairs the readings with their records. A new voter gets its reading as its record, and so shows no gap.
+// newVoterClocks pairs the latest reading of each voter's clock with the offset that the log has recorded for it. A voter
+// that has no record yet starts with its current offset, so it measures only the outages that begin from now on.
 func newVoterClocks(recorded *wire.WallClock, readings clockReadings) (clocks voterClocks) {
 	for _, id := range readings.voters {
 		var c voterClock
@@ -117,7 +118,8 @@ func (v voterClocks) addJump(jumpUS int64) {
 	}
 }
 
-// noteJoinsBehind treats a new voter whose clock is behind the cluster's date as one that has stepped back.
+// noteJoinsBehind records how far the clock of each new voter is behind the cluster's date. If that clock is set right
+// later, its move ahead then does not count as an outage.
 func (v voterClocks) noteJoinsBehind(dateUS int64) {
 	for _, c := range v {
 		if behindUS := dateUS - c.OffsetUs; c.isNew && behindUS > sameStepWithin.Microseconds() {
@@ -127,7 +129,7 @@ func (v voterClocks) noteJoinsBehind(dateUS int64) {
 }
 
 // follow updates the records to the readings, and returns the records to commit. If log time has just jumped, the caller must
-// have called addJump. dateUS is the cluster's new offset, by which deadlines pass.
+// have called addJump. dateUS is the offset of the cluster's date after this update.
 func (v voterClocks) follow(report clockReport, recorded *wire.WallClock, dateUS int64) (records []*wire.VoterClock) {
 	var drifts []int64
 	var kept voterClocks
@@ -141,7 +143,8 @@ func (v voterClocks) follow(report clockReport, recorded *wire.WallClock, dateUS
 		case c.isRead && aheadUS < 0:
 			c.noteStepBack(-aheadUS, wasKnownWrong(recorded, c.Node, -aheadUS, report.quorum()), report.entryTimeUS)
 		case c.isRead && haveChanged:
-			// The voters have changed. If this clock kept its gap, their next majority could make log time jump without an outage.
+			// The voters have changed, so the record moves up to the reading. Otherwise the clocks that are ahead could later
+			// form a majority, and make log time jump without an outage.
 		case c.isRead:
 			// A clock that has moved ahead alone keeps the gap by which it is ahead of the date. The others may follow one by one.
 			aheadUS = min(aheadUS, max(dateUS-c.OffsetUs, 0))
