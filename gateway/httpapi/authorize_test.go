@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"net/http"
 	"strings"
 	"testing"
 	"time"
@@ -90,9 +91,19 @@ func testLogins(t *testing.T, b client) {
 	stream.expect("end token_expired")
 	b.user("").expect("401 token_expired", "GET "+url, "")
 
-	// The retry of a call that has closed its session must not run in another.
+	// The retry of a call that has closed its session must not run in another. The session ends with a later commit than
+	// the call's, and until then a retry gets the recorded reply.
 	finish := ada.with("Idempotency-Key", "k")
 	finish.expect("200", "POST doc:1/calls/finish", "")
+	rig.DefaultTimeout.Eventually(t, "the session ends", func() bool {
+		resp := finish.send("POST doc:1/calls/finish?open", nil)
+		if resp.StatusCode == http.StatusOK && resp.Header.Get("Idempotent-Replayed") == "true" {
+			finish.check("200 null", resp)
+			return false
+		}
+		finish.check("404 session_closed", resp)
+		return true
+	})
 	finish.expect("404 session_closed", "POST doc:1/calls/finish?open", "")
 	ada.expect("200 1", "POST doc:1/calls/add?open", "")
 	ada.with("Baton-Life", life).expect("404 session_expired", "POST doc:1/calls/add?open", "")
