@@ -3,12 +3,11 @@ package mutants
 // regressions bring back faults that Baton has had.
 var regressions = []Mutant{
 	{
-		Name:       "late-write-overwrites",
-		Invariant:  "R1",
-		Fault:      "a late copy of a client's refused Write replaces an acknowledged write",
-		Storm:      "late-copies",
-		StormSeeds: "1-40", // four runs in a row may miss it
-		Complaint:  `an acknowledged write is lost|was refused with \w+, and took effect`,
+		Name:      "late-write-overwrites",
+		Invariant: "R1",
+		Fault:     "a late copy of a client's refused Write replaces an acknowledged write",
+		Storm:     "late-copies",
+		Complaint: `an acknowledged write is lost|was refused with \w+, and took effect`,
 		Edits: []Edit{
 			{"cluster/group/forward.go", "if round < from.round {", "if false {"},
 			{
@@ -19,12 +18,11 @@ var regressions = []Mutant{
 		},
 	},
 	{
-		Name:       "node-refusal-not-recorded",
-		Invariant:  "R2",
-		Fault:      "a late copy of a node's refused call takes effect",
-		Storm:      "late-copies",
-		StormSeeds: "1-40", // four runs in a row may miss it
-		Complaint:  `was refused with \w+, and took effect`,
+		Name:      "node-refusal-not-recorded",
+		Invariant: "R2",
+		Fault:     "a late copy of a node's refused call takes effect",
+		Storm:     "late-copies",
+		Complaint: `was refused with \w+, and took effect`,
 		Edits: []Edit{
 			{"worker/node_call.go", "r.policy = &resentPolicy", "r.policy = &nodePolicy"},
 		},
