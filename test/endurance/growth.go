@@ -27,6 +27,7 @@ var figures = [...]string{"MiB resident", "MiB of live heap", "goroutines", "des
 type sample struct {
 	values           [len(figures)][localcluster.Size]int
 	diskMiB          [localcluster.Size]int
+	cachedFiles      [localcluster.Size]int // see countDescriptors
 	storedMiB        int
 	sessions, asleep int
 }
@@ -35,6 +36,7 @@ func (s sample) String() (text string) {
 	for i, name := range figures {
 		text += fmt.Sprintf("%v %s, ", s.values[i], name)
 	}
+	text += fmt.Sprintf("%v cached files, ", s.cachedFiles)
 	return text + fmt.Sprintf("%v MiB of files for %d MiB; %d of %d sessions sleep", s.diskMiB, s.storedMiB, s.asleep, s.sessions)
 }
 
@@ -61,17 +63,35 @@ func (c *cluster) measureNode(i int, s *sample) error {
 		}
 	}
 	proc, pprof := fmt.Sprint("/proc/", c.Nodes[i].Process.PID()), "http://"+c.monitor[i]+"/debug/pprof/"
-	descriptors, err := os.ReadDir(proc + "/fd")
+	cached, descriptors, err := countDescriptors(proc)
 	for figure, value := range [len(figures)]int{
 		numberAfter("VmRSS:")(os.ReadFile(proc+"/status")) >> 10,
 		numberAfter("# HeapAlloc =")(get(pprof+"heap?gc=1&debug=1")) >> 20,
 		numberAfter("total")(get(pprof + "goroutine?debug=1")),
-		len(descriptors),
+		descriptors,
 	} {
 		s.values[figure][i] = value
 	}
+	s.cachedFiles[i] = cached
 	s.diskMiB[i] = int(localcluster.DiskUsage(filepath.Join(c.Dir, c.Nodes[i].Name)) >> 20)
 	return errors.Join(append(errs, err)...)
+}
+
+// countDescriptors returns how many of the database's files a process has open, and how many other descriptors it has.
+// The database keeps its files open in a cache, which grows with the data up to thousands of files; see
+// database.TestOpenFilesAreBounded. A second descriptor of such a file, or one of a deleted file, counts among the others.
+func countDescriptors(proc string) (cached, others int, err error) {
+	entries, err := os.ReadDir(filepath.Join(proc, "fd"))
+	files := map[string]bool{}
+	for _, entry := range entries {
+		// Linux appends " (deleted)" to the path of a deleted file. The path is empty if the descriptor has just been closed.
+		path, _ := os.Readlink(filepath.Join(proc, "fd", entry.Name()))
+		isData := filepath.Ext(path) == ".sst" || filepath.Ext(path) == ".blob"
+		if isData && strings.Contains(path, "/state/working-") {
+			files[path] = true
+		}
+	}
+	return len(files), len(entries) - len(files), err
 }
 
 // saveHeap keeps a profile of n1's heap, which shows what has grown if the run fails: go tool pprof -base EARLY LATE.
