@@ -23,7 +23,6 @@ const (
 func (n *nemesis) lateCopies() (end func()) {
 	n.w.note("late copies between nodes")
 	shape := func(on float64) {
-		n.w.hasLateCopies.Store(on != 0)
 		for _, m := range n.w.machines {
 			for _, o := range n.w.machines {
 				n.w.net.shape(m.ip, o.ip, func(l *link) { l.late = on * (0.3 + 0.5*n.rng.Float64()) })

@@ -366,10 +366,7 @@ func (n *nemesis) run(d time.Duration) {
 				n.judgedRound(n.faults[i])
 			}
 		}
-		drawn := n.faultsOfStorm()
-		for range 1 + n.rng.IntN(stormRounds) {
-			n.round(drawn)
-		}
+		n.storm(n.faultsOfStorm())
 		if relayer == nil {
 			continue
 		}
@@ -390,11 +387,35 @@ func (n *nemesis) run(d time.Duration) {
 // faultsOfStorm returns the faults that the next storm draws from. Every fourth storm, in the mean, has only late copies:
 // they do harm only while the cluster commits, which most other faults prevent (Groce et al., "Swarm Testing", ISSTA 2012).
 func (n *nemesis) faultsOfStorm() []fault {
-	late := slices.DeleteFunc(slices.Clone(n.faults), func(f fault) bool { return !strings.HasPrefix(f.name, "late-copies") })
+	late := slices.DeleteFunc(slices.Clone(n.faults), fault.isOtherThanLate)
 	if len(late) > 0 && n.rng.IntN(4) == 0 {
 		return late
 	}
 	return n.faults
+}
+
+func (f fault) isOtherThanLate() bool { return !strings.HasPrefix(f.name, "late-copies") }
+
+// storm is some rounds of these faults. If they are only late copies, no machine crashes by itself meanwhile: it would
+// stay down until the round ends, and the cluster would often be without a majority.
+func (n *nemesis) storm(faults []fault) {
+	if !slices.ContainsFunc(faults, fault.isOtherThanLate) {
+		defer n.w.suspendCrashes()()
+	}
+	for range 1 + n.rng.IntN(stormRounds) {
+		n.round(faults)
+	}
+}
+
+// suspendCrashes keeps the disks from crashing their machines at random, until resume is called.
+func (w *world) suspendCrashes() (resume func()) {
+	setLucky := func(is bool) {
+		for _, m := range w.machines {
+			m.disk.setLucky(is)
+		}
+	}
+	setLucky(true)
+	return func() { setLucky(false) }
 }
 
 // round is some of these faults at a time, and then none.

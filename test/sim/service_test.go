@@ -205,10 +205,7 @@ func (n *nemesis) judgedRound(f fault) bool {
 	if n.serviceProbe == nil || w.violated() {
 		return false
 	}
-	for _, m := range w.machines { // a power cut at a random write would be a second fault
-		m.disk.setLucky(true)
-		defer m.disk.setLucky(false)
-	}
+	defer w.suspendCrashes()() // a power cut at a random write would be a second fault
 	a := w.admin()
 	defer func() { _ = a.Close() }()
 	if err := w.awaitHealthy(a); err != nil {

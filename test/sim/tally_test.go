@@ -27,8 +27,6 @@ const (
 	// A slow call takes longer than a batch may, so the calls before it commit without it.
 	slowCallTime = 40 * time.Millisecond
 	burstCalls   = 5
-	// lateHaste is how many times as often a tally is called during the fault late-copies.
-	lateHaste = 8
 )
 
 type tallyCall struct {
@@ -131,19 +129,10 @@ func (t *tally) callFromNode(ctx context.Context, rng *rand.Rand, input []byte) 
 
 type tallyCaller func(context.Context, *rand.Rand, []byte) ([]byte, error)
 
-// pace returns the longest pause between a caller's calls. It is shorter during the fault late-copies, because only few
-// calls are both copied and refused.
-func (t *tally) pace(pause time.Duration) time.Duration {
-	if t.w.hasLateCopies.Load() {
-		return pause / lateHaste
-	}
-	return pause
-}
-
 // drive calls the tally until the client stops.
 func (t *tally) drive(c *client, pause time.Duration, pushes int, call tallyCaller) {
 	c.run(func(rng *rand.Rand) {
-		for c.pause(rng, t.pace(pause)) {
+		for c.pause(rng, pause) {
 			t.callOnce(c, rng, tallyCall{Pad: rng.IntN(2) == 0, Pushes: pushes}, call)
 		}
 	})
@@ -152,7 +141,7 @@ func (t *tally) drive(c *client, pause time.Duration, pushes int, call tallyCall
 // driveBursts is drive for several calls at once, of which some are slow. They go through the same node.
 func (t *tally) driveBursts(c *client, pause time.Duration, call tallyCaller) {
 	c.run(func(rng *rand.Rand) {
-		for c.pause(rng, t.pace(pause)) {
+		for c.pause(rng, pause) {
 			var burst sync.WaitGroup
 			seed := rng.Uint64()
 			for range burstCalls {

@@ -47,8 +47,6 @@ type world struct {
 	// install, if set, adds to the application of each node.
 	install   func(*world, *handlers.Mux)
 	committed atomic.Pointer[func(m *machine, command, session string)] // see onCommit
-	// hasLateCopies is set during the fault late-copies.
-	hasLateCopies atomic.Bool
 	// harmed is the machine whose disk was damaged, until the cluster is known to have recovered. Only nemeses use it.
 	harmed *machine
 
