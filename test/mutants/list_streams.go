@@ -30,7 +30,7 @@ var streamMutants = []Mutant{
 		Invariant: "B4",
 		Fault:     "a task's checkpoint is committed after its messages",
 		Storm:     "crash",
-		Complaint: `tokens were sent, but the checkpoint is`,
+		Complaint: `tokens were sent, but the checkpoint is|has got \d+ messages again`, // a crash between them repeats tokens
 		Edits: []Edit{
 			{
 				"worker/task/streams.go",
