@@ -175,11 +175,11 @@ generate-check: generate ## fail if the committed code is not what generate writ
 	git diff --exit-code -- $$(git grep -l '^.\{0,5\}Code generated .*\(protoc-gen-go\|codes.yaml\)') docs/protocol.json
 
 .PHONY: sdk
-sdk: sdk/typescript/dist/client.js ## build the TypeScript SDK, if Node.js 20 or later is installed
+sdk: sdk/typescript/dist/client.js ## build the TypeScript SDK, if Node.js 26 or later is installed
 
 .DELETE_ON_ERROR:
 sdk/typescript/dist/client.js: sdk/typescript/package.json sdk/typescript/tsconfig.json $(shell find sdk/typescript/src)
-	@if node -e 'process.exit(process.versions.node.split(".")[0] < 20 ? 1 : 0)' 2>/dev/null; \
+	@if node -e 'process.exit(process.versions.node.split(".")[0] < 26 ? 1 : 0)' 2>/dev/null; \
 	then cd sdk/typescript && npm install --prefer-offline --no-fund --no-audit --loglevel=error && npm run --silent build; fi
 
 .PHONY: jsclient

@@ -1,7 +1,7 @@
 # docker build -t baton:0.7.0 --build-arg VERSION=0.7.0 -f deploy/Dockerfile .
 # The data directory is /data. Every flag of `baton start` is also a variable: BATON_NAME, BATON_JOIN, …
 # For a program of your own, build its package in place of ./cmd/baton.
-FROM golang:1.26 AS build
+FROM golang:1.27 AS build
 WORKDIR /src
 COPY go.mod go.sum ./
 RUN go mod download

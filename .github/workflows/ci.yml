@@ -24,7 +24,7 @@ jobs:
           cache-dependency-path: '**/go.sum'
       - uses: actions/setup-node@v5
         with:
-          node-version: 22
+          node-version: 26
       - name: make check
         run: .ci/run
 
@@ -70,5 +70,5 @@ jobs:
           cache-dependency-path: '**/go.sum'
       - uses: actions/setup-node@v5
         with:
-          node-version: 22
+          node-version: 26
       - run: make ${{ matrix.suite }} MINUTES=${{ matrix.suite == 'search' && 240 || 20 }}

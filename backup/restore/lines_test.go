@@ -80,7 +80,7 @@ func TestBadLinesAreReportedWithTheirNumbers(t *testing.T) {
 		_, _, err := readText(lineWith("a", key)+"\n"+line+lineWith("c", key)+`{"id":"cut"`, Defaults{})
 		text := fmt.Sprint(err)
 		if wire.CodeOf(err) != wire.Code_BAD_REQUEST || !strings.Contains(text, want) || strings.Count(text, "\nline ") != 2 ||
-			!strings.Contains(text, "line 3: ") || !strings.Contains(text, "line 5: unexpected EOF") {
+			!strings.Contains(text, "line 3: ") || !strings.Contains(text, "line 5: unexpected end") {
 			t.Errorf("want %q, got %v", want, err)
 		}
 	}

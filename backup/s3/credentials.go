@@ -1,11 +1,14 @@
 package s3
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
 	"net/http"
+	"os"
 	"os/exec"
+	"path/filepath"
 	"strings"
 	"time"
 
@@ -66,13 +69,23 @@ func (c *credentialChain) RetrieveWithCredContext(cc *credentials.CredContext) (
 type profile struct{ credentials.FileAWSCredentials }
 
 func (p *profile) RetrieveWithCredContext(cc *credentials.CredContext) (credentials.Value, error) {
+	// Without a file name, minio-go would also read ~/.aws/config.
+	p.Filename = os.Getenv("AWS_SHARED_CREDENTIALS_FILE")
+	if p.Filename == "" {
+		home, err := os.UserHomeDir()
+		if err != nil {
+			return credentials.Value{}, err
+		}
+		p.Filename = filepath.Join(home, ".aws", "credentials")
+	}
+	p.Profile = cmp.Or(os.Getenv("AWS_PROFILE"), "default")
 	value, err := p.FileAWSCredentials.RetrieveWithCredContext(cc)
 	switch {
-	case err == nil, p.Filename == "", errors.As(err, new(*fs.PathError)):
+	case err == nil, errors.As(err, new(*fs.PathError)):
 	case errors.As(err, new(*exec.Error)), errors.As(err, new(*exec.ExitError)):
 		err = fmt.Errorf("credential_process: %w", err)
 	default:
-		err = fmt.Errorf("%s is malformed, or lacks the profile %q", p.Filename, p.Profile)
+		err = fmt.Errorf("%s is malformed, or has no usable profile %q", p.Filename, p.Profile)
 	}
 	return value, err
 }

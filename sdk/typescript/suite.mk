@@ -2,9 +2,9 @@ CHECK += test-sdk
 
 .PHONY: test-sdk
 test-sdk: build ## the TypeScript SDK, also from its package against three nodes; installs what it needs
-	@if node -e 'process.exit(process.versions.node.split(".")[0] < 20 ? 1 : 0)' 2>/dev/null; \
+	@if node -e 'process.exit(process.versions.node.split(".")[0] < 26 ? 1 : 0)' 2>/dev/null; \
 	then sdk/typescript/test/run.sh; \
-	else echo 'SKIPPED: the tests of the TypeScript SDK, which need Node.js 20 or later'; fi
+	else echo 'SKIPPED: the tests of the TypeScript SDK, which need Node.js 26 or later'; fi
 
 .PHONY: test-sdk-slow
 test-sdk-slow: export BATON_BIN = $(CURDIR)/bin/baton

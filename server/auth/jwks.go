@@ -30,10 +30,16 @@ const (
 
 // jwks is one response with a JSON Web Key Set (RFC 7517).
 type jwks struct {
-	keys     []jwkset.JWK // those that verify signatures
-	unusable int          // the number of the others
+	keys     []verifyingKey // those that verify signatures
+	unusable int            // the number of the others
 	maxAge   time.Duration
 	text     []json.RawMessage // of all keys
+}
+
+// verifyingKey is one key of a set. Its id and its algorithm may be empty.
+type verifyingKey struct {
+	id, algorithm string
+	key           jwt.VerificationKey
 }
 
 func fetchJWKS(ctx context.Context, client *http.Client, url string) (*jwks, error) {
@@ -68,9 +74,10 @@ func fetchJWKS(ctx context.Context, client *http.Client, url string) (*jwks, err
 func parseJWKS(keys []json.RawMessage) *jwks {
 	set := &jwks{text: keys}
 	for _, text := range keys {
-		key, err := jwkset.NewJWKFromRawJSON(text, jwkset.JWKMarshalOptions{}, jwkset.JWKValidateOptions{SkipAll: true})
+		key, err := jwkset.NewJWKFromRawJSON(text, jwkset.JWKReadOptions{Validate: jwkset.JWKValidateOptions{SkipAll: true}})
 		if err == nil && verifiesSignatures(key) {
-			set.keys = append(set.keys, key)
+			members := key.MarshalPublic()
+			set.keys = append(set.keys, verifyingKey{id: members.KID, algorithm: members.ALG.String(), key: key.Key()})
 		} else {
 			set.unusable++ // RFC 7517, section 5
 		}
@@ -79,8 +86,9 @@ func parseJWKS(keys []json.RawMessage) *jwks {
 }
 
 func verifiesSignatures(key jwkset.JWK) bool {
-	use, operations := key.Marshal().USE, key.Marshal().KEYOPS
-	if use != "" && use != jwkset.UseSig || len(operations) > 0 && !slices.Contains(operations, jwkset.KeyOpsVerify) {
+	members := key.MarshalPublic()
+	use, operations := members.USE, members.KEYOPS
+	if use != "" && use != jwkset.UseSig || len(operations) > 0 && !slices.Contains(operations, jwkset.KeyOpVerify) {
 		return false
 	}
 	switch key.Key().(type) {
@@ -109,15 +117,14 @@ func maxAgeOf(h http.Header) time.Duration {
 
 // has reports whether the set has a key with this id. The empty id stands for any key.
 func (s *jwks) has(id string) bool {
-	return slices.ContainsFunc(s.keys, func(key jwkset.JWK) bool { return id == "" || key.Marshal().KID == id })
+	return slices.ContainsFunc(s.keys, func(k verifyingKey) bool { return id == "" || k.id == id })
 }
 
 // keysFor returns the keys with an id, as in has, that may be used with an algorithm.
 func (s *jwks) keysFor(id, algorithm string) (found jwt.VerificationKeySet) {
-	for _, key := range s.keys {
-		m := key.Marshal()
-		if (id == "" || m.KID == id) && (m.ALG == "" || m.ALG.String() == algorithm) {
-			found.Keys = append(found.Keys, key.Key())
+	for _, k := range s.keys {
+		if (id == "" || k.id == id) && (k.algorithm == "" || k.algorithm == algorithm) {
+			found.Keys = append(found.Keys, k.key)
 		}
 	}
 	return found

@@ -56,7 +56,7 @@ bench-python: build sdk python-package ## processor time of a durable call of a 
 .PHONY: bench-peers
 bench-peers: build ## HTTP calls of a TypeScript handler beside Restate's and Rivet's, and workflows beside Restate's, with flags in PEER="-peers rivet -parts speed -turns 1"; installs what it needs
 	test/bench/peers/setup.sh
-	cd test/bench/peers && PATH="$(CURDIR)/bin/node-env/bin:$(CURDIR)/test/backup/.tools/bin:$$PATH" $(GO) run . $(PEER)
+	cd test/bench/peers && PATH="$(CURDIR)/test/backup/.tools/bin:$$PATH" $(GO) run . $(PEER)
 
 COMMIT ?= HEAD
 NEW    ?=

@@ -33,8 +33,8 @@ const (
 // findSDK returns the absolute path of the built TypeScript SDK, by default this repository's. It
 // fails if apps cannot run on this machine.
 func findSDK(dir string) (string, error) {
-	if exec.Command("node", "-e", `process.exit(process.versions.node.split(".")[0] < 20 ? 1 : 0)`).Run() != nil {
-		return "", errors.New("found no Node.js 20 or later")
+	if exec.Command("node", "-e", `process.exit(process.versions.node.split(".")[0] < 26 ? 1 : 0)`).Run() != nil {
+		return "", errors.New("found no Node.js 26 or later")
 	}
 	if dir == "" {
 		root, err := proc.Root()

@@ -23,7 +23,7 @@ func newRunner(t *testing.T) *Runner {
 func TestOnlyTheActiveMutantHasAnEffect(t *testing.T) {
 	root := t.TempDir()
 	err := os.CopyFS(root, fstest.MapFS{
-		"go.mod": {Data: []byte("module m\ngo 1.26\n")},
+		"go.mod": {Data: []byte("module m\ngo 1.27\n")},
 		"m.go": {Data: []byte(`package m
 const first = 0
 type counter struct{ n int }

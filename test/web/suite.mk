@@ -6,9 +6,9 @@ chromium:
 
 .PHONY: check-web
 check-web: build ## half a minute of test-web, with the browsers that are installed
-	@if node -e 'process.exit(process.versions.node.split(".")[0] < 20 ? 1 : 0)' 2>/dev/null; \
+	@if node -e 'process.exit(process.versions.node.split(".")[0] < 26 ? 1 : 0)' 2>/dev/null; \
 	then node test/web/run.mjs short; \
-	else echo 'SKIPPED: the tests of the JavaScript client, which need Node.js 20 or later'; fi
+	else echo 'SKIPPED: the tests of the JavaScript client, which need Node.js 26 or later'; fi
 
 .PHONY: test-web
 test-web: build ## Chromium, Firefox and Node.js against three nodes, through moves, drains and kills; the dashboard; installs what it needs

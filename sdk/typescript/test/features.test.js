@@ -3,7 +3,7 @@ import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
 import { test } from 'node:test'
 import { fileURLToPath } from 'node:url'
-import ts from 'typescript'
+import { API, ModuleKind } from 'typescript/sync'
 
 const pathOf = name => fileURLToPath(new URL(name, import.meta.url))
 
@@ -22,8 +22,9 @@ const prefixes = {
 
 function readAPI() {
   const files = ['../dist/define.d.ts', '../dist/context.d.ts'].map(pathOf)
-  const program = ts.createProgram(files, { module: ts.ModuleKind.NodeNext, lib: ['lib.es5.d.ts'], types: [] }),
-    checker = program.getTypeChecker()
+  using compiler = new API()
+  const program = compiler.createProgram(files, { module: ModuleKind.NodeNext, lib: ['lib.es5.d.ts'], types: [] })
+  const { checker } = program.getProject()
   const exported = files.flatMap(file =>
     checker.getExportsOfModule(checker.getSymbolAtLocation(program.getSourceFile(file))),
   )

@@ -19,7 +19,7 @@ import (
 const Type = "counter"
 
 // ErrNoSDK means that the app cannot be built.
-var ErrNoSDK = errors.New("the TypeScript SDK is not installed: install Node.js 20 or later, and run make sdk")
+var ErrNoSDK = errors.New("the TypeScript SDK is not installed: install Node.js 26 or later, and run make sdk")
 
 // Bundle builds app.ts with the SDK of the source tree at source, and returns the script, which lies in dir. The tools
 // and dependencies are those of the repository at root.

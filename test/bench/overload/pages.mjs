@@ -5,9 +5,6 @@
 import { createInterface } from 'node:readline'
 import { backEnd } from '../../../sdk/typescript/dist/backend.js'
 import { connect } from '../../../sdk/typescript/dist/client.js'
-import { WebSocket } from '../../../sdk/typescript/node_modules/ws/wrapper.mjs'
-
-globalThis.WebSocket = WebSocket // Node.js 20 has none
 
 const [userCount, sessionCount] = process.argv.slice(2).map(Number)
 const nodes = process.env.BATON_NODES.split(',')

@@ -1,16 +1,16 @@
 module github.com/baton-cluster/baton/test/bench/web
 
-go 1.26.0
+go 1.27.0
 
 replace github.com/baton-cluster/baton => ../../..
 
 require (
 	github.com/baton-cluster/baton v0.0.0-00010101000000-000000000000
 	github.com/centrifugal/centrifuge v0.40.1
-	github.com/coder/websocket v1.8.16
-	github.com/quic-go/quic-go v0.66.0
+	github.com/coder/websocket v1.8.17
+	github.com/quic-go/quic-go v0.67.0
 	golang.org/x/sync v0.25.0
-	golang.org/x/sys v0.50.0
+	golang.org/x/sys v0.51.0
 	google.golang.org/protobuf v1.36.12
 )
 
@@ -31,8 +31,8 @@ require (
 	github.com/redis/rueidis v1.0.79 // indirect
 	go.opentelemetry.io/otel v1.48.0 // indirect
 	go.opentelemetry.io/otel/trace v1.48.0 // indirect
-	golang.org/x/crypto v0.59.0 // indirect
-	golang.org/x/net v0.63.0 // indirect
+	golang.org/x/crypto v0.61.0 // indirect
+	golang.org/x/net v0.65.0 // indirect
 	golang.org/x/time v0.16.0 // indirect
 	gonum.org/v1/gonum v0.17.0 // indirect
 )

@@ -9,7 +9,6 @@ import { Cluster, freePort } from '../../web/cluster.mjs'
 /** The program that main.go makes. */
 export const helper = new URL('../../../bin/bench-web', import.meta.url).pathname
 
-globalThis.WebSocket ??= WebSocket // Node.js before version 22
 export const sleep = ms => new Promise(done => setTimeout(done, ms))
 
 /** One server process. */

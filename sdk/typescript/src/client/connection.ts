@@ -149,12 +149,11 @@ export class Connection {
    * be reachable only through a configured proxy.
    */
   async #dial(): Promise<void> {
-    const WebSocketClass = globalThis.WebSocket ?? (await importWebSocket())
     for (let round = 0; this.#needsSocket; round++) {
       const learned = this.#learned.filter(url => !this.#socket || url === this.#socket.url || url !== this.#alias)
       const urls = [...this.#given, ...learned].sort((a, b) => Number(a === this.#last) - Number(b === this.#last))
       const timeoutMs = (this.#responseMs ?? firstDialMs) * 2 ** (round % 3)
-      if ((await this.#race(WebSocketClass, [...urls], timeoutMs)) || !this.#needsSocket) return
+      if ((await this.#race([...urls], timeoutMs)) || !this.#needsSocket) return
       const error = new BatonError(
         'unavailable',
         `cannot reach ${urls[0]}: is it down, is its certificate wrong, or is this page missing in web-origins?`,
@@ -170,7 +169,7 @@ export class Connection {
   /**
    * Dials the nodes with staggered starts, and keeps the first WebSocket that opens. Reports whether any has opened.
    */
-  #race(WebSocketClass: typeof WebSocket, urls: string[], timeoutMs: number): Promise<boolean> {
+  #race(urls: string[], timeoutMs: number): Promise<boolean> {
     return new Promise(resolve => {
       const attempts = new Map<WebSocket, () => void>()
       let stopHeadStart = () => {}
@@ -191,7 +190,7 @@ export class Connection {
         if (url === undefined) return attempts.size === 0 ? finish() : undefined
         let ws: WebSocket
         try {
-          ws = new WebSocketClass(`${url.replace(/^http/, 'ws')}/baton`, 'baton.mux.1')
+          ws = new WebSocket(`${url.replace(/^http/, 'ws')}/baton`, 'baton.mux.1')
         } catch {
           // Skip a URL that the browser refuses outright, such as a ws: URL on an https page.
           return next()
@@ -289,12 +288,4 @@ export class Connection {
 function shuffle(list: readonly string[]): string[] {
   const rest = [...list]
   return list.flatMap(() => rest.splice(Math.random() * rest.length, 1))
-}
-
-/**
- * Loads WebSocket from the package `ws`, for Node.js before version 22. The package's name is a variable, so that
- * bundlers do not include it.
- */
-async function importWebSocket(name = 'ws'): Promise<typeof WebSocket> {
-  return (await import(/* webpackIgnore: true */ /* @vite-ignore */ name)).WebSocket
 }
