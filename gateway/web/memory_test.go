@@ -67,7 +67,7 @@ func (n smallNode) send(t *testing.T, text string) net.Conn {
 
 // P9: each way in which an unauthenticated client makes the port hold memory is counted.
 func TestUnauthenticatedClientsHaveASum(t *testing.T) {
-	header := "GET / HTTP/1.1\r\n" + strings.Repeat("Name: value\r\n", 1000)
+	header := "GET / HTTP/1.1\r\n" + strings.Repeat("Name: a value of some length\r\n", http.DefaultMaxHeaderValueCount-1)
 	sendAll := func(count int, text string) func(*testing.T, smallNode) {
 		return func(t *testing.T, n smallNode) {
 			for range count {

@@ -3,6 +3,7 @@ package codec
 import (
 	"encoding"
 	"encoding/json"
+	jsonv2 "encoding/json/v2"
 	"reflect"
 	"slices"
 	"strings"
@@ -142,6 +143,8 @@ func (b *shapeBuilder) addFields(s *shape, t reflect.Type) bool {
 	for f := range t.Fields() {
 		name, isInlined := nameField(f)
 		switch {
+		case strings.Contains(f.Tag.Get("json"), ",embed"):
+			return false
 		case isInlined:
 			if f.Type.Kind() == reflect.Pointer || encodesItself(f.Type) || !b.addFields(s, f.Type) {
 				return false
@@ -189,6 +192,8 @@ func isOpaque(t reflect.Type) bool {
 var encodingInterfaces = []reflect.Type{
 	reflect.TypeFor[json.Marshaler](),
 	reflect.TypeFor[json.Unmarshaler](),
+	reflect.TypeFor[jsonv2.MarshalerTo](),
+	reflect.TypeFor[jsonv2.UnmarshalerFrom](),
 	reflect.TypeFor[encoding.TextMarshaler](),
 	reflect.TypeFor[encoding.TextUnmarshaler](),
 }

@@ -25,16 +25,13 @@ func EncodeStoredAny(c Codec, v any, role, name string) ([]byte, error) {
 	return encodeAs(c, v, reflect.TypeOf(v), role, name)
 }
 
-// replacement is what encoding/json writes for a byte that is not UTF-8. It does not escape a real U+FFFD.
-var replacement = []byte(`\ufffd`)
-
 func encodeAs(c Codec, v any, t reflect.Type, role, name string) ([]byte, error) {
 	data, err := Encode(c, v, role, name)
 	if err != nil || c != (JSON{}) || v == nil {
 		return data, err
 	}
 	info := describeType(t)
-	mayChange := info.needsCheck || bytes.Contains(data, replacement) || info.hasOddOffset != nil && info.hasOddOffset(reflect.ValueOf(v))
+	mayChange := info.needsCheck || hasReplacement(data) || info.hasOddOffset != nil && info.hasOddOffset(reflect.ValueOf(v))
 	if !mayChange {
 		return data, nil
 	}
@@ -105,7 +102,11 @@ func (c comparison) compare(original, back reflect.Value) *problem {
 		return nil
 	}
 	if original.CanInterface() && (encodesItself(t) || t == reflect.TypeFor[json.Number]()) && !hasPromotedEncoding(original) {
-		if isSameJSON(marshal(original), marshal(back)) || reflect.DeepEqual(original.Interface(), back.Interface()) {
+		text := marshal(original)
+		if hasReplacement(text) && gainsReplacements(original, back) {
+			return &problem{text: notUTF8}
+		}
+		if isSameJSON(text, marshal(back)) || reflect.DeepEqual(original.Interface(), back.Interface()) {
 			return nil
 		}
 		if c.visited == nil {
@@ -283,7 +284,7 @@ func marshal(v reflect.Value) []byte {
 
 // isSameJSON reports whether two texts differ at most in the order of members and in the notation of values.
 func isSameJSON(a, b []byte) bool {
-	if a == nil || b == nil || bytes.Count(a, replacement) != bytes.Count(b, replacement) {
+	if a == nil || b == nil {
 		return false
 	}
 	return bytes.Equal(a, b) || reflect.DeepEqual(parseExactly(a), parseExactly(b))

@@ -1,7 +1,9 @@
 package codec_test
 
 import (
+	"bytes"
 	"encoding/json"
+	"encoding/json/jsontext"
 	"errors"
 	"math/big"
 	"net/netip"
@@ -44,6 +46,26 @@ type writeOnly int
 
 func (writeOnly) MarshalText() ([]byte, error) { return []byte("red"), nil }
 
+// streamed is like writeOnly, with the method of encoding/json/v2.
+type streamed int
+
+func (streamed) MarshalJSONTo(e *jsontext.Encoder) error { return e.WriteToken(jsontext.String("red")) }
+
+// note encodes an unexported string.
+type note struct{ text string }
+
+func (n note) MarshalJSON() ([]byte, error)     { return json.Marshal(n.text) }
+func (n *note) UnmarshalJSON(data []byte) error { return json.Unmarshal(data, &n.text) }
+
+type rawText []byte
+
+func (r rawText) MarshalText() ([]byte, error) { return r, nil }
+
+func (r *rawText) UnmarshalText(text []byte) error {
+	*r = bytes.Clone(text)
+	return nil
+}
+
 // ring has a cycle that its encoding leaves out, and does not decode what it encodes.
 type ring struct {
 	Next *ring
@@ -79,6 +101,10 @@ func TestValuesThatWouldChangeAreRefused(t *testing.T) {
 		left
 		right
 	}
+	type shadowed struct {
+		ID   int
+		Left left `json:",embed"`
+	}
 	type node struct{ Next *node }
 	var deep *node
 	for range 10_001 {
@@ -98,12 +124,17 @@ func TestValuesThatWouldChangeAreRefused(t *testing.T) {
 		{store("\xff\xd8jpeg"), "it is not UTF-8"},
 		{store(struct{ Names []string }{[]string{"a", "\xff"}}), "Names[1] is not UTF-8"},
 		{store(map[string]int{"\xff": 1}), "a key that is not UTF-8"},
+		{store(note{"\xff"}), "it is not UTF-8"},
+		{store([]note{{"\ufffd"}, {"\ufffd\xff"}}), "[1] is not UTF-8"},
+		{store(rawText("\xff")), "it is not UTF-8"},
+		{store(streamed(1)), "could not be read again"},
+		{store(shadowed{ID: 1, Left: left{2}}), "Left.ID would come back changed"},
 		{store(&hidden{1}), "no exported fields"},
 		{store(map[string]any{"err": errors.New("x")}), "no exported fields"},
 		{store(struct{ Err error }{errors.New("x")}), "could not be read again"},
 		{store(struct{ N big.Int }{*big.NewInt(5)}), "as in *big.Int"},
 		{store(defaulted{}), "no omitempty on a field with a default"},
-		{store(deep), "could not be read again"},
+		{store(deep), "exceeded max depth"},
 		{store(cycle), "N would come back changed"},
 		{store(writeOnly(1)), "could not be read again"},
 		{store(stamped{time.Now(), "x"}), "Note would come back changed"},
@@ -158,6 +189,7 @@ func TestValuesThatComeBackAreStored(t *testing.T) {
 		nil, 7, int64(1 << 53), 1e300, float64(large), float32(0.1), "\ufffd", `\ufffd`, []byte{0xff}, time.Now(), inner{2},
 		(*inner)(nil), []string(nil), struct{}{}, json.Number("1.50"), json.RawMessage(`{"b":1.0,"a":2}`), quoted{large},
 		historical.UTC(), struct{ time.Time }{time.Now()}, omitted{time.Time{}.In(historical.Location())},
+		note{"\ufffd"}, rawText("\ufffd"), json.RawMessage("[ \"\ufffd<\" ]"),
 		map[string]any{"a": []any{1, nil, map[int]bool{1: true}}},
 	} {
 		if err := store(v); err != nil {
