@@ -81,7 +81,7 @@ func jsonHas(ts *testscript.TestScript, neg bool, args []string) {
 	if err := json.Unmarshal([]byte(line), &doc); err != nil {
 		ts.Fatalf("stdout is not JSON: %v: %s", err, line)
 	}
-	for _, key := range strings.Split(args[0], ".") {
+	for key := range strings.SplitSeq(args[0], ".") {
 		obj, ok := doc.(map[string]any)
 		if !ok {
 			ts.Fatalf("no %s in %s", args[0], line)

@@ -266,8 +266,7 @@ func (p *program) reportError(err error) int {
 		return code
 	}
 	fmt.Fprintln(p.console.Stderr, "baton:", strings.ReplaceAll(err.Error(), "\n", "; "))
-	var usage usageError
-	if errors.As(err, &usage) {
+	if usage, ok := errors.AsType[usageError](err); ok {
 		if p.usage != "" {
 			fmt.Fprintln(p.console.Stderr, "Usage:", p.usage)
 		}

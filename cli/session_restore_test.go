@@ -133,7 +133,7 @@ func TestRestoreOfCellsPrintsNextCommands(t *testing.T) {
 			strings.NewReplacer("NAME", name, "DIR", name, "HOST:PORT", localcluster.HostPort(ports[1+i].Mgmt)).Replace(line),
 		)
 	}
-	for _, id := range strings.Split("abcdefgh", "") {
+	for id := range strings.SplitSeq("abcdefgh", "") {
 		first.await(t, "session show "+id)
 	}
 }
@@ -162,7 +162,7 @@ func backUpThreeCells(t *testing.T) {
 	defer stop()
 	addr := nextField(t, out, "mgmt_addr")
 	first = machine{"XDG_STATE_HOME": first["XDG_STATE_HOME"]}
-	for _, id := range strings.Split("abcdefgh", "") {
+	for id := range strings.SplitSeq("abcdefgh", "") {
 		first.expect(t, exitOK, "session open --id "+id)
 	}
 	for _, cell := range []string{"b", "c"} {

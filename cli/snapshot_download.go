@@ -59,8 +59,7 @@ type localWriter struct{ w io.Writer }
 
 func (w localWriter) Write(p []byte) (int, error) {
 	n, err := w.w.Write(p)
-	var refusal *baton.Error
-	if errors.As(err, &refusal) { // its code would make the client try the next node
+	if refusal, ok := errors.AsType[*baton.Error](err); ok { // its code would make the client try the next node
 		err = localError{errors.New(refusal.Message)}
 	}
 	return n, err

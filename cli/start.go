@@ -491,8 +491,7 @@ func (p *program) stopNode(node *server.Node) error {
 // classifyStartError returns err unchanged if the cluster refused the node (exit code 4), and wraps
 // any other error as a localError (exit code 1).
 func classifyStartError(err error) error {
-	var typed *baton.Error
-	if errors.As(err, &typed) {
+	if typed, ok := errors.AsType[*baton.Error](err); ok {
 		switch typed.Code.String() {
 		case "wrong_cluster", "name_in_use", "not_authorised", "worker_fenced", "predecessor_alive", "id_used", "no_authority",
 			"token_unknown", "token_used", "token_expired", "token_revoked", "token_wrong_name", "token_wrong_cluster":

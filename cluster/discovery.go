@@ -262,11 +262,9 @@ func (c *Cluster) queryPeers(ctx context.Context, peers []string) (answers []*wi
 	got, errs := make([]*wire.FindResp, len(addrs)), make([]error, len(addrs))
 	var wg sync.WaitGroup
 	for i, addr := range addrs {
-		wg.Add(1)
-		go func() {
-			defer wg.Done()
+		wg.Go(func() {
 			got[i], errs[i] = c.queryPeer(ctx, addr)
-		}()
+		})
 	}
 	wg.Wait()
 	refused = refusals{}

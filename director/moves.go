@@ -7,8 +7,6 @@ import (
 	"slices"
 	"time"
 
-	"google.golang.org/protobuf/proto"
-
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/migrate"
@@ -299,7 +297,7 @@ func (r *run) callWorkerAsync(m *move, a migrate.Action) {
 	var sourceCell *uint32
 	r.cfg.View(func(s *state.Reader) {
 		if foreign, _ := s.Cells().ForeignWorker(mig.GetTarget().GetWorker()); foreign != nil {
-			sourceCell = proto.Uint32(s.Cells().ID())
+			sourceCell = new(s.Cells().ID())
 		}
 		source, target = s.Worker(mig.GetSource().GetWorker()), s.Cells().AnyWorker(mig.GetTarget().GetWorker())
 	})
@@ -357,11 +355,9 @@ func (r *run) handleResponse(m *move, in migrate.Input) {
 // runAsync runs work on a new goroutine, then runs the callback that work returns in the
 // loop.
 func (r *run) runAsync(work func() func()) {
-	r.wg.Add(1)
-	go func() {
-		defer r.wg.Done()
+	r.wg.Go(func() {
 		r.postToLoop(work())
-	}()
+	})
 }
 
 // moveContext returns the context for a call of m. It reports a deadline d from now,

@@ -52,11 +52,9 @@ var _ memberlist.NodeAwareTransport = (*transport)(nil)
 
 // start reads packets until stop.
 func (t *transport) start() {
-	t.wg.Add(1)
-	go func() {
-		defer t.wg.Done()
+	t.wg.Go(func() {
 		t.readPackets()
-	}()
+	})
 }
 
 func (t *transport) readPackets() {

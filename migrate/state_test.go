@@ -38,8 +38,8 @@ func TestNextMatchesDoc(t *testing.T) {
 		t.Fatal("no table found in the comment")
 	}
 	found := 0
-	for s := State(0); s < stateCount; s++ {
-		for e := Event(0); e < eventCount; e++ {
+	for s := range stateCount {
+		for e := range eventCount {
 			next, err := NextState(s, e)
 			want := documented[[2]string{s.String(), e.String()}]
 			switch {
@@ -62,9 +62,9 @@ func TestNextMatchesDoc(t *testing.T) {
 }
 
 func TestTerminalStatesHaveNoWayOut(t *testing.T) {
-	for s := State(0); s < stateCount; s++ {
+	for s := range stateCount {
 		out := 0
-		for e := Event(0); e < eventCount; e++ {
+		for e := range eventCount {
 			if _, err := NextState(s, e); err == nil {
 				out++
 			}
@@ -86,7 +86,7 @@ func TestForwardOrBack(t *testing.T) {
 	reach := func(from State) map[State]bool {
 		seen := map[State]bool{from: true}
 		for todo := []State{from}; len(todo) > 0; todo = todo[1:] {
-			for e := Event(0); e < eventCount; e++ {
+			for e := range eventCount {
 				if next, err := NextState(todo[0], e); err == nil && !seen[next] {
 					seen[next] = true
 					todo = append(todo, next)
@@ -104,7 +104,7 @@ func TestForwardOrBack(t *testing.T) {
 }
 
 func TestStateText(t *testing.T) {
-	for s := State(0); s < stateCount; s++ {
+	for s := range stateCount {
 		b, err := json.Marshal(s)
 		if err != nil {
 			t.Fatal(err)

@@ -225,8 +225,7 @@ func StreamError(err error) error {
 	if err == nil {
 		return nil
 	}
-	var typed *wire.Error
-	if errors.As(err, &typed) {
+	if _, ok := errors.AsType[*wire.Error](err); ok {
 		return err
 	}
 	code := wire.Code_UNAVAILABLE

@@ -111,9 +111,7 @@ func TestShutdownDrainsWhileClientsCall(t *testing.T) {
 	for i := range sessions {
 		s, err := client.Open(ctx, baton.OpenOptions{ID: fmt.Sprint("s", i)})
 		rig.Must(t, err)
-		wg.Add(1)
-		go func() {
-			defer wg.Done()
+		wg.Go(func() {
 			for n := 1; n <= calls; n++ {
 				sum, _, err := s.Incr(ctx, "n", 1)
 				if err == nil && sum != int64(n) {
@@ -124,7 +122,7 @@ func TestShutdownDrainsWhileClientsCall(t *testing.T) {
 					return
 				}
 			}
-		}()
+		})
 	}
 	rig.Must(t, c.Nodes[0].Shutdown(ctx))
 	wg.Wait()

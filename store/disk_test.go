@@ -32,10 +32,10 @@ func TestShortOfDisk(t *testing.T) {
 	} {
 		h := newHarness(t)
 		h.register("w4", "w4 first", 0)
-		for _, w := range strings.Fields(c.low) {
+		for w := range strings.FieldsSeq(c.low) {
 			h.reportDisk(w, true)
 		}
-		for _, w := range strings.Fields(c.down) {
+		for w := range strings.FieldsSeq(c.down) {
 			h.ok(fenceCmd(h.owner(w)))
 		}
 		refused := h.do(h.openCmd("s", "w3")).Code == wire.Code_BUDGET_EXCEEDED

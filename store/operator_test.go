@@ -24,7 +24,7 @@ func TestPagesGoOn(t *testing.T) {
 	for all, list := range lists {
 		for _, prefix := range []string{"", "b", "b2", "d"} {
 			var want, got []string
-			for _, id := range strings.Fields(all) {
+			for id := range strings.FieldsSeq(all) {
 				if strings.HasPrefix(id, prefix) {
 					want = append(want, id)
 				}

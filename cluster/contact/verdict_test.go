@@ -49,7 +49,7 @@ func TestLateness(t *testing.T) {
 	slowDisks := func(ids string) func(*cell) {
 		return func(c *cell) {
 			c.diskWait = map[string]time.Duration{}
-			for _, id := range strings.Split(ids, "") {
+			for id := range strings.SplitSeq(ids, "") {
 				c.diskWait[id] = late
 				c.facts[id].SyncTime = 2 * late
 			}

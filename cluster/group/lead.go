@@ -96,16 +96,14 @@ func (g *Group) startLeading(ctx context.Context) {
 	before := g.lead.last
 	g.lead.now, g.lead.last = r, r.done
 	g.lead.mu.Unlock()
-	g.wg.Add(1)
-	go func() {
-		defer g.wg.Done()
+	g.wg.Go(func() {
 		defer close(r.done)
 		defer r.wg.Wait()
 		if before != nil {
 			<-before // the goroutines of two terms never overlap
 		}
 		g.becomeLeader(r)
-	}()
+	})
 }
 
 // recordSuccessor records that the leadership r is being handed to the server with the given id. The empty id takes that back.

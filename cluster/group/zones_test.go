@@ -25,7 +25,7 @@ func TestPlanVoteMove(t *testing.T) {
 		{"four voters in one zone", "a1 a2 a3 a4", "", 3, voteMove{}},
 	} {
 		var servers []statusResponse
-		for _, id := range strings.Fields(c.voters + " " + c.spares) {
+		for id := range strings.FieldsSeq(c.voters + " " + c.spares) {
 			s := statusResponse{Server: Server{ID: id, Voter: strings.Contains(c.voters, id)}, zone: strings.Trim(id[:1], "x")}
 			s.willing = true
 			switch id[1:] {

@@ -48,12 +48,8 @@ type foreignState struct {
 func (f foreignState) Location(string) *wire.Location { return f.view.GetLocation() }
 
 func (f foreignState) Session(string) (state.Summary, bool) {
-	return state.Summary{
-			Shared:   f.view.GetShared(),
-			Identity: f.view.GetIdentity(),
-			IsNew:    f.view.GetIsNew(),
-		}, f.view.GetLocation().
-			GetFound()
+	summary := state.Summary{Shared: f.view.GetShared(), Identity: f.view.GetIdentity(), IsNew: f.view.GetIsNew()}
+	return summary, f.view.GetLocation().GetFound()
 }
 
 func (f foreignState) Revoked(_, identity string, issuedUS int64) bool {

@@ -42,8 +42,7 @@ func (e *Error) Unwrap() error { return e.err }
 
 // KindOf returns the kind of the first Error in err's chain, 0 if there is none.
 func KindOf(err error) Kind {
-	var e *Error
-	if errors.As(err, &e) {
+	if e, ok := errors.AsType[*Error](err); ok {
 		return e.Kind
 	}
 	return 0

@@ -109,8 +109,7 @@ func CodeOf(err error) Code {
 	if err == nil {
 		return Code_OK
 	}
-	var e *Error
-	if errors.As(err, &e) {
+	if e, ok := errors.AsType[*Error](err); ok {
 		return e.Code
 	}
 	return Code_INTERNAL

@@ -4,7 +4,7 @@ import "testing"
 
 func TestPauseIndex(t *testing.T) {
 	last := uint32(0)
-	for us := uint64(0); us < 1<<20; us++ {
+	for us := range uint64(1 << 20) {
 		i := PauseIndex(us)
 		if i != last && i != last+1 {
 			t.Fatalf("%d µs is in bucket %d, the one before in %d", us, i, last)

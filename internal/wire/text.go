@@ -7,8 +7,7 @@ import (
 
 // AsError returns the *Error in err's chain, or converts err to an UNAVAILABLE Error.
 func AsError(err error) *Error {
-	var e *Error
-	if errors.As(err, &e) {
+	if e, ok := errors.AsType[*Error](err); ok {
 		return e
 	}
 	return Errorf(Code_UNAVAILABLE, "%v", err)

@@ -335,7 +335,7 @@ func QuantilesOf(values []int64) admin.Quantiles {
 		return admin.Quantiles{}
 	}
 	v := append([]int64(nil), values...)
-	sort.Slice(v, func(i, j int) bool { return v[i] < v[j] })
+	slices.Sort(v)
 	at := func(q float64) int64 { return v[int(q*float64(len(v)-1)+0.5)] }
 	return admin.Quantiles{P50: at(0.5), P99: at(0.99), Max: v[len(v)-1]}
 }

@@ -40,11 +40,9 @@ func newMover(f *localcluster.Cluster, l *workload.Load, seed uint64) *mover {
 	m := &mover{cluster: f, load: l, cancel: cancel, excluded: map[string]bool{}}
 	for i := range moversMax {
 		rng := rand.New(rand.NewPCG(seed, uint64(1_000_000+i)))
-		m.wg.Add(1)
-		go func() {
-			defer m.wg.Done()
+		m.wg.Go(func() {
 			m.run(ctx, rng)
-		}()
+		})
 	}
 	return m
 }

@@ -70,11 +70,9 @@ func (o *observers) read(ctx context.Context, s *baton.Session) error {
 func (o *observers) startReads(ctx context.Context) {
 	ctx, o.cancel = context.WithCancel(ctx)
 	for _, s := range o.sessions {
-		o.reads.Add(1)
-		go func() {
-			defer o.reads.Done()
+		o.reads.Go(func() {
 			_ = o.read(ctx, s)
-		}()
+		})
 	}
 	// Give the packets time to leave. If that is too short, the demo is only less thorough.
 	time.Sleep(paceLead)

@@ -190,11 +190,9 @@ func streams(t *testing.T, m *Mesh) (dialler, acceptor net.Conn) {
 	t.Cleanup(func() { l.Close() })
 	from, _ := net.ResolveTCPAddr("tcp4", host(t, m.RealMgmt(0))+":0")
 	var wg sync.WaitGroup
-	wg.Add(1)
-	go func() {
-		defer wg.Done()
+	wg.Go(func() {
 		acceptor, _ = l.Accept()
-	}()
+	})
 	d := net.Dialer{LocalAddr: from, Timeout: far}
 	dialler, err = d.Dial("tcp4", m.PublicMgmt(1))
 	if err != nil {

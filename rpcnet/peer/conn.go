@@ -61,11 +61,9 @@ func (p *Peers) readTimeout() time.Duration { return missedKeepalivesMax * p.cfg
 // start runs the connection's goroutines, which Peers waits for.
 func (c *clientConn) start() {
 	for _, run := range []func(){c.writer.run, c.readLoop, c.keepAlive} {
-		c.peers.wg.Add(1)
-		go func() {
-			defer c.peers.wg.Done()
+		c.peers.wg.Go(func() {
 			run()
-		}()
+		})
 	}
 }
 

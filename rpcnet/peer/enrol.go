@@ -74,8 +74,7 @@ func (e *Enrolment) Serve(c net.Conn) {
 	resp, err := e.handleRequest(ctx, req)
 	if err != nil {
 		resp = &wire.EnrolResp{Code: wire.CodeOf(err), Message: err.Error()}
-		var typed *wire.Error
-		if errors.As(err, &typed) {
+		if typed, ok := errors.AsType[*wire.Error](err); ok {
 			resp.Message = typed.Message
 		}
 	}
@@ -115,8 +114,7 @@ func Enrol(
 	ctx, cancel := context.WithTimeout(ctx, enrolTimeout)
 	defer cancel()
 	fail := func(err error) (*wire.EnrolResp, tls.ConnectionState, error) {
-		var typed *wire.Error
-		if errors.As(err, &typed) {
+		if _, ok := errors.AsType[*wire.Error](err); ok {
 			return nil, tls.ConnectionState{}, err
 		}
 		return nil, tls.ConnectionState{}, wire.Errorf(wire.Code_UNAVAILABLE, "cannot enrol at %s: %v", addr, err)

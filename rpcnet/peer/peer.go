@@ -250,11 +250,9 @@ func (p *Peers) getConn(ctx context.Context, to route, method string) (*clientCo
 	if slot == nil {
 		slot = &connSlot{route: to, ready: make(chan struct{})}
 		p.slots[to] = slot
-		p.wg.Add(1)
-		go func() {
-			defer p.wg.Done()
+		p.wg.Go(func() {
 			p.dialSlot(slot)
-		}()
+		})
 	}
 	p.mu.Unlock()
 	select {
@@ -460,12 +458,10 @@ func readHello(c net.Conn) (*wire.PeerHello, error) {
 // handshakeError classifies a handshake failure: NOT_AUTHORISED for a rejected
 // certificate or protocol, UNAVAILABLE for a network failure.
 func handshakeError(addr string, err error) error {
-	var typed *wire.Error
-	if errors.As(err, &typed) {
+	if _, ok := errors.AsType[*wire.Error](err); ok {
 		return err
 	}
-	var bad *tls.CertificateVerificationError
-	if errors.As(err, &bad) {
+	if bad, ok := errors.AsType[*tls.CertificateVerificationError](err); ok {
 		return &transportError{cause: err, err: wire.Errorf(wire.Code_NOT_AUTHORISED,
 			"%s has a certificate that belongs to another cluster or has expired: %v", addr, bad.Err)}
 	}

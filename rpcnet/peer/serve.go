@@ -114,11 +114,9 @@ type serverConn struct {
 // run reads calls until the connection ends, then waits for the calls in
 // flight.
 func (s *serverConn) run() {
-	s.wg.Add(1)
-	go func() {
-		defer s.wg.Done()
+	s.wg.Go(func() {
 		s.writer.run()
-	}()
+	})
 	err := readFrames(&deadlineReader{conn: s.conn, timeout: s.peers.readTimeout()}, s.handleFrame)
 	s.fail(err)
 	s.wg.Wait()

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -24,10 +25,8 @@ func (d *deploy) middleware(next handlers.Invoker) handlers.Invoker {
 	return func(r handlers.Request) ([]byte, error) {
 		reply, err := next(r)
 		kinds, _ := d.broken.Load().([]handlers.RequestKind)
-		for _, kind := range kinds {
-			if r.Kind == kind {
-				return nil, errors.New(strings.Repeat("a bug ", 100))
-			}
+		if slices.Contains(kinds, r.Kind) {
+			return nil, errors.New(strings.Repeat("a bug ", 100))
 		}
 		return reply, err
 	}

@@ -134,8 +134,8 @@ func goAPI() map[string]bool {
 	}
 	for receiver, required := range map[any]bool{new(handlers.Mux): true, new(handlers.Tx): true, new(handlers.TaskCtx): false, new(handlers.Room): false, new(handlers.TypedTask[int]): false} {
 		typ := reflect.TypeOf(receiver)
-		for i := range typ.NumMethod() {
-			api[strings.TrimSuffix(typ.Elem().Name(), "[int]")+"."+typ.Method(i).Name] = required
+		for method := range typ.Methods() {
+			api[strings.TrimSuffix(typ.Elem().Name(), "[int]")+"."+method.Name] = required
 		}
 	}
 	return api

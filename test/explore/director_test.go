@@ -3,6 +3,7 @@ package explore
 import (
 	"fmt"
 	"reflect"
+	"slices"
 	"time"
 
 	"github.com/baton-cluster/baton/internal/wire"
@@ -134,8 +135,8 @@ func (o *moveGraph) step(n uint32, in tell) stepped {
 			at = h.parent
 		}
 		h, now, _ := o.birth(o.at(at).start)
-		for i := len(ins) - 1; i >= 0; i-- {
-			now, _ = o.tell(h, now, ins[i])
+		for _, in := range slices.Backward(ins) {
+			now, _ = o.tell(h, now, in)
 		}
 		_, w := o.tell(h, now, in)
 		return stepped{o.enter(h, moveState{parent: n, in: in}), w}

@@ -2,6 +2,7 @@ package explore
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"sync"
 
@@ -249,8 +250,8 @@ func (b *book) rebuild(n uint32) *store.Store {
 		n = t.parent
 	}
 	s := b.begin()
-	for i := len(props) - 1; i >= 0; i-- {
-		b.apply(s, b.props.at(uint32(props[i].prop)), props[i].time)
+	for _, prop := range slices.Backward(props) {
+		b.apply(s, b.props.at(uint32(prop.prop)), prop.time)
 	}
 	return s
 }

@@ -220,11 +220,9 @@ func (c *client) close() {
 
 func (c *client) run(f func(rng *rand.Rand)) {
 	rng := rand.New(rand.NewPCG(c.rng.Uint64(), 3))
-	c.jobs.Add(1)
-	go func() {
-		defer c.jobs.Done()
+	c.jobs.Go(func() {
 		f(rng)
-	}()
+	})
 }
 
 // pause sleeps for up to d, in the calm for longer, and reports whether the client

@@ -459,9 +459,7 @@ func (w *world) restartFallen() {
 
 // move moves sessions about, all the while.
 func (w *world) move(ctx context.Context, ids []string, rng *rand.Rand, done *sync.WaitGroup) {
-	done.Add(1)
-	go func() {
-		defer done.Done()
+	done.Go(func() {
 		a := w.admin()
 		defer func() { _ = a.Close() }()
 		for ctx.Err() == nil {
@@ -479,7 +477,7 @@ func (w *world) move(ctx context.Context, ids []string, rng *rand.Rand, done *sy
 			w.mu.Unlock()
 			w.note("move %s to %s: %v", id, to, errOr(err, info.State))
 		}
-	}()
+	})
 }
 
 // damaged reports that an error blames what the disk holds.

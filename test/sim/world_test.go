@@ -160,11 +160,9 @@ func (w *world) config(m *machine) server.Config {
 }
 
 func (w *world) spawn(f func()) {
-	w.jobs.Add(1)
-	go func() {
-		defer w.jobs.Done()
+	w.jobs.Go(func() {
 		f()
-	}()
+	})
 }
 
 // note keeps what happened, for the story of a run that fails.

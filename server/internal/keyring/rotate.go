@@ -3,6 +3,7 @@ package keyring
 import (
 	"context"
 	"crypto/rand"
+	"slices"
 	"time"
 
 	"github.com/baton-cluster/baton/admin"
@@ -154,8 +155,7 @@ func (k *Keyring) Describe(ctx context.Context) admin.KeyRing {
 		keys = []*wire.KeyGeneration{{Kinds: wire.KeyKindsAll}}
 	}
 	taken := uint32(0)
-	for i := len(keys) - 1; i >= 0; i-- {
-		row := keys[i]
+	for _, row := range slices.Backward(keys) {
 		g := admin.KeyGeneration{
 			Generation: row.GetGeneration(), Kinds: kindNames(row.GetKinds()), InUse: kindNames(row.GetKinds() &^ taken),
 			AgeUS: int64(now - min(now, row.GetMadeUs())), By: row.GetBy(), DropsInUS: -1,

@@ -151,9 +151,7 @@ func moveAllOnce(ctx context.Context, a *admin.Client, callers []*pivotCaller) (
 	var mu sync.Mutex
 	var wg sync.WaitGroup
 	for _, c := range callers {
-		wg.Add(1)
-		go func() {
-			defer wg.Done()
+		wg.Go(func() {
 			s, err := c.moveSession(ctx, a)
 			mu.Lock()
 			defer mu.Unlock()
@@ -162,7 +160,7 @@ func moveAllOnce(ctx context.Context, a *admin.Client, callers []*pivotCaller) (
 			} else {
 				samples = append(samples, s)
 			}
-		}()
+		})
 	}
 	wg.Wait()
 	return samples, errs

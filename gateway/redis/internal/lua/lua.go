@@ -10,6 +10,7 @@ package lua
 import (
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
@@ -60,9 +61,7 @@ type Usage struct{ Steps, Bytes int }
 func (s *Script) Run(globals map[string]Value) (v Value, used Usage, err error) {
 	r := &run{}
 	r.globals = r.globalFunctions()
-	for name, g := range globals {
-		r.globals[name] = g
-	}
+	maps.Copy(r.globals, globals)
 	defer func() {
 		used = Usage{min(r.steps, stepsMax), min(r.memory, memoryMax)}
 		if p := recover(); p != nil {
