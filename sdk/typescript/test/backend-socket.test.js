@@ -142,7 +142,7 @@ test('HTTP serves without the package ws, and where fetch has a proxy', async t 
   assert.equal(await runProgram(node, printWays, { dist }), 'http')
 
   const setProxy = `new Headers() // loads fetch
-    const name = Symbol.for('undici.globalDispatcher.1')
+    const name = Symbol.for('undici.globalDispatcher.2')
     globalThis[name] = new (class ProxyAgent extends globalThis[name].constructor {})()`
   assert.equal(await runProgram(node, `${setProxy}\n${printWays}`), 'http')
   assert.equal(node.upgrades, 0)

@@ -1,4 +1,4 @@
-import type { LanguageModelUsage, ToolSet } from 'ai'
+import { type LanguageModelUsage, type ToolSet, UIMessageStreamError } from 'ai'
 import type { OpenCall } from '../calls.js'
 import { type Chunk, throughJSON } from '../chunks.js'
 import { BrokenResponseError, isNetworkError } from './failures.js'
@@ -157,7 +157,7 @@ export class Pass {
       this.#isReading = true
       this.#checkWhenDrained()
       const { done, value } = await reader.read().catch(async error => {
-        if (!(await this.#rescueResults())) throw error
+        if (!(await this.#rescueResults(error))) throw error
         return { done: true, value: undefined } as const
       })
       this.#isReading = false
@@ -174,12 +174,13 @@ export class Pass {
    * the app uses `onEnd` and overrides `turn.experimental_transform`, because the AI SDK then throws at a result whose
    * call it has not seen.
    */
-  async #rescueResults(): Promise<boolean> {
+  async #rescueResults(error?: unknown): Promise<boolean> {
     this.#isReading = false
     if (this.#isDecided || !this.#calls.isRunning || this.signal.aborted) return false
-    // Wait for the running tools. If the app has overridden `onToolExecutionEnd`, their results never arrive here, so
-    // also stop waiting when the next model step is about to start, which sets `#releaseModel`.
-    while (this.#calls.isRunning && (this.#executionEnds.length > 0 || !this.#releaseModel)) {
+    // Wait for the running tools. If the app has overridden `onToolExecutionEnd`, their results never arrive here. That
+    // shows in the error, or when the next model step is about to start, which sets `#releaseModel`.
+    const areHidden = this.#executionEnds.length === 0 && this.#rejectsResult(error)
+    while (this.#calls.isRunning && (this.#executionEnds.length > 0 || !(areHidden || this.#releaseModel))) {
       const end = this.#executionEnds.shift()
       if (!end) await new Promise<void>(resolve => (this.#wake = resolve))
       else if (this.#calls.runs(end.toolOutput.toolCallId)) await this.recorder.add(this.#calls.rewrite(toResult(end)))
@@ -188,6 +189,14 @@ export class Pass {
     await this.recorder.save()
     this.#pause()
     return true
+  }
+
+  /**
+   * Reports whether the AI SDK has thrown `error` at the result of a running tool. Since version 7.1.25, it starts no
+   * further step after that.
+   */
+  #rejectsResult(error: unknown): boolean {
+    return UIMessageStreamError.isInstance(error) && this.#calls.runs(error.chunkId)
   }
 
   #pause(): void {
