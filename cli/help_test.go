@@ -26,7 +26,7 @@ func TestHelpListsEverydayCommandsFirst(t *testing.T) {
 }
 
 func TestHelpOfStartHasEveryFlag(t *testing.T) {
-	help := runBaton(nil, "", "start", "--help").stdout
+	help := strings.ReplaceAll(runBaton(nil, "", "start", "--help").stdout, "[=true|false]", "")
 	(&program{}).newStartCmd().Flags().VisitAll(func(f *pflag.Flag) {
 		if !f.Hidden && !strings.Contains(help, "\n      --"+f.Name+" ") {
 			t.Errorf("the help lacks --%s", f.Name)

@@ -13,7 +13,7 @@ import (
 	"github.com/baton-cluster/baton/rpcnet/connlimit"
 )
 
-// quic-go 0.66 keeps each STREAM frame in an entry of its own until it is read. A frame of pooledFrameBytes or more takes
+// quic-go 0.67 keeps each STREAM frame in an entry of its own until it is read. A frame of pooledFrameBytes or more takes
 // a whole packet buffer in addition, and a shorter one its length.
 const (
 	frameEntryBytes   = 96
