@@ -59,11 +59,11 @@ example-workers: ## a stream through a drain, a partition and a kill, on six nod
 
 .PHONY: example-game
 example-game: build sdk ## a multiplayer game in TypeScript on three nodes; needs Node.js
-	cd examples/game && npm install --no-fund --no-audit --loglevel=error && ../../bin/baton dev -- node --import tsx main.ts
+	cd examples/game && npm install --no-fund --no-audit --loglevel=error && ../../bin/baton dev -- node main.ts
 
 .PHONY: example-chat chat-page
 example-chat: build chat-page ## a chat with the AI SDK's useChat on three nodes; needs Node.js
-	cd examples/chat && ../../bin/baton dev -- node --import tsx main.ts
+	cd examples/chat && ../../bin/baton dev -- node main.ts
 
 chat-page: sdk
 	examples/chat/install.sh

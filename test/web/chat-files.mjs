@@ -70,7 +70,7 @@ const model = createServer(async (request, response) => {
 })
 await once(model.listen(0, '127.0.0.1'), 'listening')
 
-const dev = await startDev(['--port', '0', '--', process.execPath, '--import', 'tsx', here('chat-files-app.mjs')], {
+const dev = await startDev(['--port', '0', '--', process.execPath, here('chat-files-app.mjs')], {
   cwd: here('../../examples/chat'),
   env: { MODEL_URL: `http://127.0.0.1:${model.address().port}` },
 })

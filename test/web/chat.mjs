@@ -34,7 +34,7 @@ const modelAddress = await listen(model),
   metrics = await listen(spare)
 await once(spare.close(), 'close')
 
-const dev = await startDev(['--port', '0', '--http', metrics, '--', process.execPath, '--import', 'tsx', 'main.ts'], {
+const dev = await startDev(['--port', '0', '--http', metrics, '--', process.execPath, 'main.ts'], {
   cwd: here('../../examples/chat'),
   env: { OPENAI_BASE_URL: `http://${modelAddress}/v1` },
 })

@@ -21,7 +21,7 @@ const main = readFileSync(join(dir, 'main.ts'), 'utf8') + "console.error('app', 
 writeFileSync(join(dir, 'main.ts'), main)
 
 const apps = []
-const dev = await startDev(['--', process.execPath, '--import', 'tsx', 'main.ts'], {
+const dev = await startDev(['--', process.execPath, 'main.ts'], {
   cwd: dir,
   onLog(line) {
     if (/\bapp \d+$/.test(line)) apps.push(Number(line.split(' ').at(-1)))

@@ -27,7 +27,7 @@ test-game: build sdk chromium ## four players of examples/game in Chromium, thro
 
 .PHONY: test-chat
 test-chat: build chat-page chromium ## 200 turns of examples/chat in two tabs of Chromium, through reloads, a deploy and kills; large files and the queue; installs what it needs
-	cd examples/chat && node --import tsx ../../test/web/chat.mjs
+	cd examples/chat && node ../../test/web/chat.mjs
 	node test/web/chat-files.mjs
 
 .PHONY: test-yjs
