@@ -2,23 +2,28 @@ package codec
 
 import (
 	"bytes"
+	"encoding"
 	"reflect"
-	"strings"
+	"unicode/utf8"
 )
 
-// replacement is what encoding/json writes for a byte that is not UTF-8. A real U+FFFD looks the same in its output.
-const replacement = "\ufffd"
+// hasReplacement reports whether JSON has a U+FFFD. encoding/json writes one for each byte that is not UTF-8, and a real
+// one looks the same.
+func hasReplacement(data []byte) bool { return bytes.ContainsRune(data, utf8.RuneError) }
 
-func hasReplacement(data []byte) bool { return bytes.Contains(data, []byte(replacement)) }
-
-// gainsReplacements reports whether back holds U+FFFD more often than original. It also looks at unexported fields,
-// because it is meant for types that encode themselves.
-func gainsReplacements(original, back reflect.Value) bool {
-	return replacementCounter{}.count(back) > replacementCounter{}.count(original)
+// losesInvalidText reports whether original, whose type encodes itself, has text that is not UTF-8 and that back lacks.
+// It also looks at unexported fields.
+func losesInvalidText(original, back reflect.Value) bool {
+	if m, ok := reflect.TypeAssert[encoding.TextMarshaler](pointerToCopy(original)); ok {
+		if text, _ := m.MarshalText(); !utf8.Valid(text) {
+			return true
+		}
+	}
+	return invalidTexts{}.count(original) > invalidTexts{}.count(back)
 }
 
-// replacementCounter has the counts of the pointers, maps and slices that it has met, which may form cycles.
-type replacementCounter map[reference]int
+// invalidTexts has the counts of the pointers, maps and slices that count has met, which may form cycles.
+type invalidTexts map[reference]int
 
 type reference struct {
 	t       reflect.Type
@@ -26,8 +31,8 @@ type reference struct {
 	length  int
 }
 
-// count returns the number of U+FFFD in the strings and byte slices of v.
-func (c replacementCounter) count(v reflect.Value) (n int) {
+// count returns the number of strings and byte slices in v that are not UTF-8.
+func (c invalidTexts) count(v reflect.Value) (n int) {
 	switch v.Kind() {
 	case reflect.Pointer, reflect.Map, reflect.Slice:
 		r := reference{t: v.Type(), address: v.Pointer()}
@@ -40,25 +45,24 @@ func (c replacementCounter) count(v reflect.Value) (n int) {
 		c[r] = 0
 		defer func() { c[r] = n }()
 	}
-	switch v.Kind() {
-	case reflect.String:
-		return strings.Count(v.String(), replacement)
-	case reflect.Pointer, reflect.Interface:
-		return c.count(v.Elem())
-	case reflect.Struct:
+	switch kind := v.Kind(); {
+	case kind == reflect.String:
+		if !utf8.ValidString(v.String()) {
+			n++
+		}
+	case kind == reflect.Slice && v.Type().Elem().Kind() == reflect.Uint8:
+		if !utf8.Valid(v.Bytes()) {
+			n++
+		}
+	case kind == reflect.Pointer || kind == reflect.Interface:
+		n = c.count(v.Elem())
+	case kind == reflect.Struct:
 		for _, field := range v.Fields() {
 			n += c.count(field)
 		}
-	case reflect.Map:
+	case kind == reflect.Map || kind == reflect.Slice || kind == reflect.Array:
 		for key, value := range v.Seq2() {
 			n += c.count(key) + c.count(value)
-		}
-	case reflect.Slice, reflect.Array:
-		if v.Kind() == reflect.Slice && v.Type().Elem().Kind() == reflect.Uint8 {
-			return bytes.Count(v.Bytes(), []byte(replacement))
-		}
-		for _, element := range v.Seq2() {
-			n += c.count(element)
 		}
 	}
 	return n

@@ -123,7 +123,7 @@ func (b *shapeBuilder) build(t reflect.Type) *shape {
 		b.info.hasFields = true
 	case kind == reflect.Map || kind == reflect.Slice || kind == reflect.Array:
 		s.elem = b.build(t.Elem())
-		if kind == reflect.Map && encodesItself(t.Key()) {
+		if kind == reflect.Map && (encodesItself(t.Key()) || hasIndirectKeys(t)) {
 			b.info.needsCheck = true
 		}
 	case kind == reflect.Struct:
@@ -143,7 +143,7 @@ func (b *shapeBuilder) addFields(s *shape, t reflect.Type) bool {
 	for f := range t.Fields() {
 		name, isInlined := nameField(f)
 		switch {
-		case strings.Contains(f.Tag.Get("json"), ",embed"):
+		case strings.Contains(f.Tag.Get("json"), ",embed"), strings.ContainsAny(name, "'\"`\\"): // a quote ends a name
 			return false
 		case isInlined:
 			if f.Type.Kind() == reflect.Pointer || encodesItself(f.Type) || !b.addFields(s, f.Type) {
@@ -179,6 +179,11 @@ func nameField(f reflect.StructField) (name string, isInlined bool) {
 	return f.Name, false
 }
 
+// hasIndirectKeys reports whether the keys of a map type are interfaces or pointers.
+func hasIndirectKeys(t reflect.Type) bool {
+	return t.Key().Kind() == reflect.Interface || t.Key().Kind() == reflect.Pointer
+}
+
 // isOpaque reports whether a struct has fields, and exports none of them.
 func isOpaque(t reflect.Type) bool {
 	for f := range t.Fields() {
@@ -194,6 +199,7 @@ var encodingInterfaces = []reflect.Type{
 	reflect.TypeFor[json.Unmarshaler](),
 	reflect.TypeFor[jsonv2.MarshalerTo](),
 	reflect.TypeFor[jsonv2.UnmarshalerFrom](),
+	reflect.TypeFor[encoding.TextAppender](),
 	reflect.TypeFor[encoding.TextMarshaler](),
 	reflect.TypeFor[encoding.TextUnmarshaler](),
 }

@@ -103,7 +103,7 @@ func (c comparison) compare(original, back reflect.Value) *problem {
 	}
 	if original.CanInterface() && (encodesItself(t) || t == reflect.TypeFor[json.Number]()) && !hasPromotedEncoding(original) {
 		text := marshal(original)
-		if hasReplacement(text) && gainsReplacements(original, back) {
+		if hasReplacement(text) && losesInvalidText(original, back) {
 			return &problem{text: notUTF8}
 		}
 		if isSameJSON(text, marshal(back)) || reflect.DeepEqual(original.Interface(), back.Interface()) {
@@ -208,6 +208,9 @@ func (c comparison) compareFields(original, back reflect.Value) *problem {
 }
 
 func (c comparison) compareMaps(original, back reflect.Value) *problem {
+	if original.Len() > 0 && hasIndirectKeys(original.Type()) {
+		return &problem{text: "has interfaces or pointers as keys, which would not come back: use strings or integers"}
+	}
 	type entry struct{ key, value reflect.Value }
 	entries := make(map[string]entry, back.Len())
 	for key, value := range back.Seq2() {
@@ -276,10 +279,14 @@ func hasPromotedEncoding(v reflect.Value) bool {
 
 // marshal encodes v, also if its methods have pointer receivers. It returns nil after an error.
 func marshal(v reflect.Value) []byte {
+	data, _ := json.Marshal(pointerToCopy(v).Interface())
+	return data
+}
+
+func pointerToCopy(v reflect.Value) reflect.Value {
 	p := reflect.New(v.Type())
 	p.Elem().Set(v)
-	data, _ := json.Marshal(p.Interface())
-	return data
+	return p
 }
 
 // isSameJSON reports whether two texts differ at most in the order of members and in the notation of values.

@@ -51,11 +51,28 @@ type streamed int
 
 func (streamed) MarshalJSONTo(e *jsontext.Encoder) error { return e.WriteToken(jsontext.String("red")) }
 
-// note encodes an unexported string.
-type note struct{ text string }
+type appended int
 
-func (n note) MarshalJSON() ([]byte, error)     { return json.Marshal(n.text) }
-func (n *note) UnmarshalJSON(data []byte) error { return json.Unmarshal(data, &n.text) }
+func (appended) AppendText(b []byte) ([]byte, error) { return append(b, "red"...), nil }
+
+// note encodes an unexported string, and keeps the JSON that it has decoded.
+type note struct{ text, source string }
+
+func (n note) MarshalJSON() ([]byte, error) { return json.Marshal(n.text) }
+
+func (n *note) UnmarshalJSON(data []byte) error {
+	n.source = string(data)
+	return json.Unmarshal(data, &n.text)
+}
+
+type digest [2]byte
+
+func (d digest) MarshalText() ([]byte, error) { return d[:], nil }
+
+func (d *digest) UnmarshalText(text []byte) error {
+	copy(d[:], text)
+	return nil
+}
 
 type rawText []byte
 
@@ -124,9 +141,12 @@ func TestValuesThatWouldChangeAreRefused(t *testing.T) {
 		{store("\xff\xd8jpeg"), "it is not UTF-8"},
 		{store(struct{ Names []string }{[]string{"a", "\xff"}}), "Names[1] is not UTF-8"},
 		{store(map[string]int{"\xff": 1}), "a key that is not UTF-8"},
-		{store(note{"\xff"}), "it is not UTF-8"},
-		{store([]note{{"\ufffd"}, {"\ufffd\xff"}}), "[1] is not UTF-8"},
+		{store(note{text: "\xff"}), "it is not UTF-8"},
+		{store([]note{{text: "\ufffd"}, {text: "\ufffd\xff"}}), "[1] is not UTF-8"},
 		{store(rawText("\xff")), "it is not UTF-8"},
+		{store(digest{1, 0xff}), "it is not UTF-8"},
+		{store(appended(1)), "could not be read again"},
+		{store(map[any]int{1: 1}), "has interfaces or pointers as keys"},
 		{store(streamed(1)), "could not be read again"},
 		{store(shadowed{ID: 1, Left: left{2}}), "Left.ID would come back changed"},
 		{store(&hidden{1}), "no exported fields"},
@@ -189,7 +209,7 @@ func TestValuesThatComeBackAreStored(t *testing.T) {
 		nil, 7, int64(1 << 53), 1e300, float64(large), float32(0.1), "\ufffd", `\ufffd`, []byte{0xff}, time.Now(), inner{2},
 		(*inner)(nil), []string(nil), struct{}{}, json.Number("1.50"), json.RawMessage(`{"b":1.0,"a":2}`), quoted{large},
 		historical.UTC(), struct{ time.Time }{time.Now()}, omitted{time.Time{}.In(historical.Location())},
-		note{"\ufffd"}, rawText("\ufffd"), json.RawMessage("[ \"\ufffd<\" ]"),
+		note{text: "\ufffd"}, rawText("\ufffd"), json.RawMessage("[ \"\ufffd<\" ]"),
 		map[string]any{"a": []any{1, nil, map[int]bool{1: true}}},
 	} {
 		if err := store(v); err != nil {
