@@ -3,6 +3,7 @@ import { readFileSync } from 'node:fs'
 import { EventEmitter, on } from 'node:events'
 import { test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
+import { EXPERIMENTAL_ASYNC_TOOL_EXECUTION } from '@ai-sdk/provider-utils'
 import { createUIMessageStream, isStepCount, smoothStream, streamText, tool, ToolLoopAgent } from 'ai'
 import { AppError, call } from 'baton-sdk'
 import { defineChat, exportChat, idempotencyKeyOf, importChat } from 'baton-sdk/ai'
@@ -447,6 +448,29 @@ test('a route with onEnd survives a crash in a tool', async t => {
 test('if a route hides the results of resumed tools, the answer fails', async () => {
   const error = 'A tool was interrupted, and cannot run again. It may have taken effect.'
   await crashInTools(routes.onEnd, { experimental_transform: [], onToolExecutionEnd() {} }, error)
+})
+
+test('an asynchronous tool ends within its step, or else the answer fails', async () => {
+  const wait = {
+    type: 'provider',
+    id: 'anthropic.wait',
+    args: {},
+    inputSchema: z.looseObject({}),
+    [EXPERIMENTAL_ASYNC_TOOL_EXECUTION]: {
+      getRunningResult: () => ({ text: 'running', providerOptions: {} }),
+      getWaitTimeoutMs: () => undefined,
+      getWaitResult: () => 'waited',
+      canSendResults: () => true,
+    },
+  }
+  const answer = async own => {
+    const c = startChat()
+    c.respond = options => streamText({ ...options, tools: { ...options.tools, wait }, ...own })
+    await c.turn('q', [[{ tool: 'look' }], ['a'], ['b']])
+    return c
+  }
+  assert.deepEqual(await (await answer({})).lines(), ['q', '|<look done>|a'])
+  assert.equal((await answer({ stopWhen: isStepCount(9) })).session.state.error, 'The answer has failed.')
 })
 
 /** Starts a chat whose state lists the outcome and the input tokens of each end. A step has 7. */

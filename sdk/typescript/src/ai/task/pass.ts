@@ -1,4 +1,5 @@
 import { type LanguageModelUsage, type ToolSet, UIMessageStreamError } from 'ai'
+import { PermanentError } from '../../index.js'
 import type { OpenCall } from '../calls.js'
 import { type Chunk, throughJSON } from '../chunks.js'
 import { BrokenResponseError, isNetworkError } from './failures.js'
@@ -215,6 +216,9 @@ export class Pass {
 
   async #take(chunk: Chunk): Promise<void> {
     if (chunk.type === 'start-step' || chunk.type === 'finish-step') this.#isInStep = chunk.type === 'start-step'
+    // A crash in a later step would lose such a call. The AI SDK does not defer tools under the `stopWhen` of `turn`.
+    if (chunk.type === 'finish-step' && 'runningToolResults' in chunk)
+      throw new PermanentError('a tool may not outlast its step: give stopWhen to defineChat, not to streamText')
     // Outside a step the request itself has failed, and the AI SDK has retried it.
     if (chunk.type === 'error' && this.#isInStep && isNetworkError(this.#modelError)) throw this.#brokenByProvider()
     if (chunk.type === 'finish') this.#checkHiddenError()
