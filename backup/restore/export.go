@@ -228,7 +228,7 @@ func encodeValue(value []byte) (field string, encoded []byte) {
 	switch {
 	case !utf8.Valid(value):
 		return "base64", encodeJSON(base64.StdEncoding.EncodeToString(value))
-	case json.Valid(value) && !bytes.ContainsAny(value, "\r\n") && len(bytes.TrimSpace(value)) == len(value):
+	case wire.IsJSON(value) && !bytes.ContainsAny(value, "\r\n") && len(bytes.TrimSpace(value)) == len(value):
 		return "json", value
 	}
 	return "text", encodeJSON(string(value))

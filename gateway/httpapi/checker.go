@@ -1,6 +1,10 @@
 package httpapi
 
-import "runtime"
+import (
+	"runtime"
+
+	"github.com/baton-cluster/baton/internal/wire"
+)
 
 // largeReplyBytes is the size above which a reply takes a noticeable time to check and to send.
 const largeReplyBytes = 32 << 10
@@ -13,7 +17,7 @@ type replyChecker struct {
 }
 
 func newReplyChecker() replyChecker {
-	return replyChecker{isJSON: isJSON, running: make(chan struct{}, max(runtime.GOMAXPROCS(0)/2, 1))}
+	return replyChecker{isJSON: wire.IsJSON, running: make(chan struct{}, max(runtime.GOMAXPROCS(0)/2, 1))}
 }
 
 // check reports whether a reply is JSON. The memory of the replies that wait is bounded by API.pending.

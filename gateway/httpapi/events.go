@@ -85,7 +85,7 @@ func (e *eventWriter) writePush(id wire.PushCursor, payload []byte) {
 		payload = value
 	}
 	switch {
-	case isJSON(payload):
+	case wire.IsJSON(payload):
 		e.writeString(`"value":`)
 		// A line break in valid JSON is insignificant whitespace.
 		for line := range bytes.FieldsFuncSeq(payload, func(c rune) bool { return c == '\n' || c == '\r' }) {
@@ -112,7 +112,7 @@ func cutTopic(payload []byte) (name string, value []byte, ok bool) {
 		return "", nil, false
 	}
 	name, value = string(payload[:end]), payload[end+1:]
-	return name, value, topic.IsName(name) && isJSON(value)
+	return name, value, topic.IsName(name) && wire.IsJSON(value)
 }
 
 // writeEscaped writes valid UTF-8 as the content of a JSON string.

@@ -11,7 +11,6 @@ import (
 	"os"
 	"strconv"
 	"time"
-	"unicode/utf8"
 
 	"github.com/baton-cluster/baton/internal/measure/tracing"
 	"github.com/baton-cluster/baton/internal/wire"
@@ -321,13 +320,11 @@ func (x *exchange) checkBody() error {
 
 // checkJSON returns BAD_PAYLOAD unless input is empty or JSON.
 func checkJSON(input []byte) error {
-	if len(input) > 0 && !isJSON(input) {
-		return wire.Errorf(wire.Code_BAD_PAYLOAD, "the input is not JSON in UTF-8: a text needs double quotes")
+	if len(input) > 0 && !wire.IsJSON(input) {
+		return wire.Errorf(wire.Code_BAD_PAYLOAD, "the input is not JSON in UTF-8, or is nested too deeply: a text needs double quotes")
 	}
 	return nil
 }
-
-func isJSON(b []byte) bool { return json.Valid(b) && utf8.Valid(b) }
 
 // decodeOptions decodes a body that is empty or a JSON object into the struct that v points to.
 func decodeOptions(body []byte, v any) error {

@@ -129,7 +129,7 @@ var errTooManyAlarmChanges = wire.Errorf(
 // entries, decodeEffects returns the error tooMany, which tells the handler's author of the limit. Invalid JSON fails
 // with BAD_REQUEST.
 func decodeEffects(list []byte, limit int, tooMany error, v any) error {
-	if _, n := measureJSON(list); n > limit {
+	if _, n := wire.MeasureJSON(list); n > limit {
 		return tooMany
 	}
 	return decodeBounded(list, limit, v)

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"encoding/json"
 	"strings"
-	"unicode/utf8"
 
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/worker/handler"
@@ -195,7 +194,7 @@ func (s *selection) page(from *wire.Page) (*page, error) {
 		switch {
 		case s.Bytes:
 			it.Value, it.Bytes = nil, append([]byte{}, it.Value...)
-		case !json.Valid(it.Value) || !utf8.Valid(it.Value):
+		case !wire.IsJSON(it.Value):
 			return nil, wire.Errorf(
 				wire.Code_BAD_PAYLOAD,
 				"a value of %q does not hold JSON: declare the collection as it was written",

@@ -239,36 +239,13 @@ func decodeBounded(data []byte, limit int, v any) error {
 	if len(data) == 0 {
 		return nil
 	}
-	if _, members := measureJSON(data); members > limit {
+	if _, members := wire.MeasureJSON(data); members > limit {
 		return wire.Errorf(wire.Code_BAD_REQUEST, "a list or an object has %d entries, and may have %d", members, limit)
 	}
 	if err := json.Unmarshal(data, v); err != nil {
 		return wire.Errorf(wire.Code_BAD_REQUEST, "%v", err)
 	}
 	return nil
-}
-
-// measureJSON returns the greatest depth of nesting in a JSON text, and the number of members of the outermost array or
-// object. It counts commas, so an empty array or object has one member.
-func measureJSON(data []byte) (depthMax, members int) {
-	depth, inString := 0, false
-	for i := 0; i < len(data); i++ {
-		switch c := data[i]; {
-		case inString && c == '\\':
-			i++
-		case c == '"':
-			inString = !inString
-		case inString:
-		case c == '[' || c == '{':
-			depth++
-			depthMax = max(depthMax, depth)
-		case c == ']' || c == '}':
-			depth--
-		case c == ',' && depth == 1:
-			members++
-		}
-	}
-	return depthMax, members + 1
 }
 
 // checkInput checks that the payload of a call, query, message or signal can be passed to an app. The payload must be
@@ -278,7 +255,7 @@ func checkInput(input []byte) error {
 	if len(input) > 0 && !(json.Valid(input) && utf8.Valid(input)) {
 		return wire.Errorf(wire.Code_BAD_PAYLOAD, "the request must be JSON in UTF-8")
 	}
-	if depth, _ := measureJSON(input); depth > inputDepthMax {
+	if depth, _ := wire.MeasureJSON(input); depth > inputDepthMax {
 		return wire.Errorf(wire.Code_BAD_PAYLOAD, "the request is nested %d levels deep; the limit is %d", depth, inputDepthMax)
 	}
 	if n := findInexactInteger(input); n != "" {
@@ -309,7 +286,7 @@ func encode(v any) ([]byte, error) {
 // encodeReply returns the encoded message "reply". That message answers a call to a session that an app has made from a
 // task, or while it hosts the session's room.
 func encodeReply(id uint64, reply []byte, failure error) []byte {
-	if len(reply) > 0 && !(json.Valid(reply) && utf8.Valid(reply)) { // possible if a Go handler has replied
+	if len(reply) > 0 && !wire.IsJSON(reply) { // possible if a Go handler has replied
 		reply, failure = nil, wire.Errorf(wire.Code_BAD_PAYLOAD, "the call has taken effect, but its reply is not JSON")
 	}
 	data, _ := encode(struct {

@@ -1,8 +1,6 @@
 package app
 
 import (
-	"bytes"
-	"encoding/json"
 	"testing"
 
 	"github.com/baton-cluster/baton/internal/wire"
@@ -33,31 +31,6 @@ func FuzzFrame(f *testing.F) {
 			if err != nil && wire.CodeOf(err) != wire.Code_BAD_REQUEST {
 				t.Errorf("untyped error %v", err)
 			}
-		}
-	})
-}
-
-// FuzzMeasureJSON compares measureJSON with package json's tokens.
-func FuzzMeasureJSON(f *testing.F) {
-	f.Add([]byte(`[1,"a,\"]",{"b":[2,3],"c":"\\"},[]]`))
-	f.Fuzz(func(t *testing.T, data []byte) {
-		var list []json.RawMessage
-		if json.Unmarshal(data, &list) != nil {
-			return
-		}
-		d, depth, depthMax := json.NewDecoder(bytes.NewReader(data)), 0, 0
-		d.UseNumber()
-		for token, err := d.Token(); err == nil; token, err = d.Token() {
-			switch token {
-			case json.Delim('['), json.Delim('{'):
-				depth++
-			case json.Delim(']'), json.Delim('}'):
-				depth--
-			}
-			depthMax = max(depthMax, depth)
-		}
-		if gotDepth, members := measureJSON(data); gotDepth != depthMax || members != max(len(list), 1) {
-			t.Errorf("depth %d and %d members, want %d and %d", gotDepth, members, depthMax, len(list))
 		}
 	})
 }

@@ -97,7 +97,7 @@ func (m *message) stepKeys() (keys []string, err error) {
 	prefix := wire.StepPrefix
 	switch m.Type {
 	case "steps":
-		if _, count := measureJSON(m.Steps); count > task.GroupStepsMax {
+		if _, count := wire.MeasureJSON(m.Steps); count > task.GroupStepsMax {
 			return nil, wire.Errorf(wire.Code_STEP_MISUSE, "a group has at most %d steps: use several groups", task.GroupStepsMax)
 		}
 		err = decodeBounded(m.Steps, task.GroupStepsMax, &keys)

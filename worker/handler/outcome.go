@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"encoding/json"
 	"strings"
-	"unicode/utf8"
 
 	"github.com/baton-cluster/baton/internal/wire"
 )
@@ -41,7 +40,7 @@ type OutcomeError struct {
 
 // ResultOutcome returns the outcome that has the given result.
 func ResultOutcome(result []byte) Outcome {
-	if json.Valid(result) && utf8.Valid(result) && len(bytes.TrimSpace(result)) == len(result) {
+	if wire.IsJSON(result) && len(bytes.TrimSpace(result)) == len(result) {
 		return Outcome{Value: result}
 	}
 	return Outcome{Bytes: result}
