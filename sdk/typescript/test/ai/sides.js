@@ -1,6 +1,6 @@
 // The two sides of the differential test: a page and a route of the AI SDK alone, and a page and an app of Baton that crash.
 import assert from 'node:assert/strict'
-import { setTimeout as sleep } from 'node:timers/promises'
+import { setImmediate, setTimeout as sleep } from 'node:timers/promises'
 import { Chat } from '@ai-sdk/react'
 import { convertToModelMessages, createUIMessageStreamResponse, DefaultChatTransport, isToolUIPart } from 'ai'
 import { connect } from 'baton-sdk/client'
@@ -110,7 +110,8 @@ export class PlainSide extends Side {
       if (messages.at(-1).role === 'user' && this.refuses(messages.at(-1)))
         return new Response('no credit', { status: 402 })
       const stream = this.player.respond(
-        { messages: await convertToModelMessages(messages), stopWhen },
+        // See differences.js for the callback.
+        { messages: await convertToModelMessages(messages), stopWhen, onToolExecutionStart: () => setImmediate() },
         point,
         messages,
       )
