@@ -50,18 +50,20 @@ func AwaitResults(ctx context.Context, propose func(done func([]*wire.Result, er
 	}
 }
 
-// updateProposalRoute tells the proposer where to send batches: to this node's own log if this node leads, otherwise to
+// updateProposalRoute must be called after each change of what findProposalRoute returns.
+func (g *Group) updateProposalRoute() { g.prop.updateRoute(g.findProposalRoute) }
+
+// findProposalRoute returns where the proposer sends batches: to this node's own log if this node leads, otherwise to
 // the leader's address. While no leader is known, or this node is elected but not ready, batches wait.
-func (g *Group) updateProposalRoute() {
+func (g *Group) findProposalRoute() (term uint64, addr string) {
 	if r := g.LeaderTerm(); r != nil {
-		g.prop.setRoute(r.term, "")
-		return
+		return r.term, ""
 	}
 	id, addr := g.Leader()
 	if id == g.cfg.ID {
 		addr = "" // elected, but not ready yet
 	}
-	g.prop.setRoute(0, addr)
+	return 0, addr
 }
 
 // Leader returns id and management address of the leader as this node knows it;

@@ -383,11 +383,15 @@ func (p *proposer) backOff() {
 	})
 }
 
-// setRoute changes where batches are sent: to this node's own log if term is not 0, otherwise to the leader at addr, or
-// nowhere if addr is empty. If the route differs from the current route, the calls to the former leader are cancelled,
+// updateRoute asks find where batches are sent: to this node's own log if term is not 0, otherwise to the leader at addr,
+// or nowhere if addr is empty. If the route differs from the current route, the calls to the former leader are cancelled,
 // and the queued proposals that followers had forwarded fail with NOT_LEADER.
-func (p *proposer) setRoute(term uint64, addr string) {
+//
+// find runs with p.mu held. Otherwise a slow caller could replace a new route with an empty one, which would stay until
+// the next election (P11).
+func (p *proposer) updateRoute(find func() (term uint64, addr string)) {
 	p.mu.Lock()
+	term, addr := find()
 	if p.closed || (p.route.term == term && p.route.addr == addr) {
 		p.mu.Unlock()
 		return

@@ -3,6 +3,7 @@ package group
 import (
 	"context"
 	"fmt"
+	"runtime"
 	"slices"
 	"sync"
 	"testing"
@@ -33,6 +34,10 @@ func newHeldLog() *heldLog {
 	}
 	l.prop.forward = func(_ context.Context, _ string, b *batch) ([]*wire.Result, error) { return l.prop.apply(b) }
 	return l
+}
+
+func (p *proposer) setRoute(term uint64, addr string) {
+	p.updateRoute(func() (uint64, string) { return term, addr })
 }
 
 // propose queues n proposals and waits until nothing more happens.
@@ -228,4 +233,21 @@ func TestAwaitedBatchIsExpedited(t *testing.T) {
 		}
 		l.prop.wait()
 	})
+}
+
+// P11: a leader that wakes up learns at the same moment that it has lost the lead, and who has won it.
+func TestOldRouteDoesNotReplaceANewOne(t *testing.T) {
+	p := newHeldLog().prop
+	var other sync.WaitGroup
+	p.updateRoute(func() (uint64, string) {
+		other.Go(func() { p.setRoute(0, "leader") })
+		for range 10_000 {
+			runtime.Gosched()
+		}
+		return 0, ""
+	})
+	other.Wait()
+	if addr := p.currentRoute().addr; addr != "leader" {
+		t.Errorf("batches go to %q", addr)
+	}
 }
