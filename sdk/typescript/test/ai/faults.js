@@ -2,6 +2,7 @@
 // and the complaint that the test must then make.
 import assert from 'node:assert/strict'
 import { cpSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { resolve } from 'node:path'
 import { fileURLToPath, pathToFileURL } from 'node:url'
 
 export const faults = {
@@ -46,7 +47,7 @@ export async function loadSDK(fault) {
       ...(await Promise.all(['index', 'ai', 'ai/react'].map(name => import(pathToFileURL(`${folder}/${name}.js`))))),
     )
   if (!fault) return load(dist)
-  const folder = mkdtempSync(`${dist}/../node_modules/.faulty-`)
+  const folder = mkdtempSync(resolve(dist, '../node_modules/.faulty-'))
   try {
     const [file, source] = sourceWith(fault)
     cpSync(dist, folder, { recursive: true })
