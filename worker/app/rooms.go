@@ -95,7 +95,7 @@ func (p *Pool) Occupied(r *room.Room) {
 		h.wake()
 		return
 	}
-	if !p.beginServing() {
+	if !r.HasMembers() || !p.beginServing() { // a room that has closed meanwhile must not displace its successor
 		return
 	}
 	if hs.of == nil {

@@ -1,0 +1,30 @@
+package app
+
+import (
+	"testing"
+	"time"
+
+	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/worker/room"
+)
+
+// P11: an app that connects is offered a list of rooms, which may be out of date.
+func TestClosedRoomDoesNotReplaceANewOne(t *testing.T) {
+	runGame(t, func(g *game, a *scriptedApp) {
+		g.rooms[0].Close() // offerRooms has listed this room, and then its activation ends
+		a.want("cancel")
+		next := room.New(&room.Config{Handlers: g, Clock: bubbleClock{began: time.Now()}}, "game:1", 1, 1)
+		defer next.Close()
+		next.Join(g, wire.Tab{ID: "~1", Identity: "ada"}, true)
+		a.want("room")
+		token := g.hostings.find("game:1").token.Load()
+		g.connectGame() // offerRooms goes on with its old list
+		time.Sleep(time.Minute)
+		if !g.isHost("game:1", 1, token) {
+			g.t.Errorf("the host's calls are refused; hosted rooms: %d", g.Stats().Rooms)
+		}
+		go func() { _, _ = g.Suspend(g.t.Context(), "game:1") }()
+		a.want("stop")
+		a.send(`{"type":"result","id":%d}`, a.room)
+	})
+}
