@@ -184,7 +184,7 @@ func TestMigrationTellsOfItsConnections(t *testing.T) {
 	for i, told := 0, 0; told < len(steps); i++ {
 		s, err := client.Open(ctx, baton.OpenOptions{ID: fmt.Sprint("s", i), Node: "n1"})
 		rig.Must(t, err)
-		for told = range steps {
+		for told = 0; told < len(steps); told++ {
 			step := steps[told]
 			_, _, err = s.Incr(ctx, "n", 1)
 			rig.Must(t, err)
