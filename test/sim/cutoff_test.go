@@ -109,9 +109,10 @@ func TestSlowDiskCutsNobodyOff(t *testing.T) {
 		j := s.placedServiceProbe()
 		before := s.status()
 		for _, m := range s.byRole()[1:] {
-			// When a disk slows down, four small appends may be on their way, so the next is applied after five syncs. These
-			// must take less than the 4 s at which a replica loses its sessions. Later, an append may take two syncs.
-			for _, sync := range []time.Duration{700 * time.Millisecond, 900 * time.Millisecond} {
+			// Until the leader finds a follower slow, it sends an append for each entry, and each takes a sync. Their number
+			// varies, and all must take less than the 4 s at which a replica loses its sessions. So the first step is just
+			// slow enough to be noticed. From then on an append may take two syncs.
+			for _, sync := range []time.Duration{400 * time.Millisecond, 900 * time.Millisecond} {
 				m.disk.slowDown(sync)
 				s.expectService(j, s.named(before.Leader))
 			}
