@@ -26,6 +26,7 @@ type PublicKeys []age.Recipient
 
 // GenerateKey returns the texts of a new pair of X25519 keys.
 func GenerateKey() (private, public string, err error) {
+	//lint:ignore SA1019 a post-quantum key has 2,000 characters, and cannot be combined with the keys that clusters have.
 	key, err := age.GenerateX25519Identity()
 	if err != nil {
 		return "", "", err
@@ -37,6 +38,7 @@ func GenerateKey() (private, public string, err error) {
 // might be a private one.
 func ParsePublicKeys(texts ...string) (keys PublicKeys, err error) {
 	for i, text := range texts {
+		//lint:ignore SA1019 its successor refuses X25519 keys.
 		parsed, err := age.ParseRecipients(strings.NewReader(text))
 		if err != nil {
 			return nil, wire.Errorf(

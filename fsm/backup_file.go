@@ -126,6 +126,7 @@ func (b *blockWriter) writeBlock() error {
 	if need := blockHeaderBytes + s2.MaxEncodedLen(len(b.raw)); len(b.comp) < need {
 		b.comp = make([]byte, need)
 	}
+	//lint:ignore SA1019 the format of backups has blocks of S2.
 	body := s2.Encode(b.comp[blockHeaderBytes:], b.raw)
 	binary.BigEndian.PutUint32(b.comp[0:], uint32(len(b.raw)))
 	binary.BigEndian.PutUint32(b.comp[4:], uint32(len(body)))

@@ -235,6 +235,7 @@ func TestCrumbsAllocateLittle(t *testing.T) {
 		"empty":    make([]byte, RecordBytesMax),
 		"one part": bytes.Repeat([]byte{2, 2<<3 | 2, 0}, RecordBytesMax/3),
 	} {
+		//lint:ignore SA1019 the format of backups has blocks of S2.
 		body := s2.Encode(nil, raw)
 		file := append([]byte(fileMagic), 0, 0, 0, fileVersion)
 		file = binary.BigEndian.AppendUint32(file, uint32(len(raw)))

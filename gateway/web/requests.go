@@ -54,7 +54,7 @@ func (c requestCounter) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if r.ProtoMajor == 2 {
 		s.input.setState(speaksHTTP2)
 		// The server sends the end of the response after this function has returned, and then ends the context.
-		defer context.AfterFunc(r.Context(), holding.Release)
+		defer func() { context.AfterFunc(r.Context(), holding.Release) }()
 	} else {
 		s.input.setState(inRequest)
 		defer s.input.endRequest(r)

@@ -222,8 +222,8 @@ func (u *unknown) addToArray(array []json.RawMessage) (json.RawMessage, *problem
 		found[key] = true
 	}
 	for i, e := range u.elements {
-		key := string(e.known)
-		if e.example != "" && len(missing[key]) > 0 && (hasNew || found[key] && differ[key]) {
+		isConfusable := found[string(e.known)] && differ[string(e.known)]
+		if e.example != "" && len(missing[string(e.known)]) > 0 && (hasNew || isConfusable) {
 			p := &problem{text: "may have been changed or confused with an equal element, and would lose the unknown field " + e.example}
 			return nil, p.under("[%d]", i)
 		}
