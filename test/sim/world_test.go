@@ -160,9 +160,7 @@ func (w *world) config(m *machine) server.Config {
 }
 
 func (w *world) spawn(f func()) {
-	w.jobs.Go(func() {
-		f()
-	})
+	w.jobs.Go(f)
 }
 
 // note keeps what happened, for the story of a run that fails.

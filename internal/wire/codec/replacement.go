@@ -11,8 +11,8 @@ import (
 // one looks the same.
 func hasReplacement(data []byte) bool { return bytes.ContainsRune(data, utf8.RuneError) }
 
-// losesInvalidText reports whether original, whose type encodes itself, has text that is not UTF-8 and that back lacks.
-// It also looks at unexported fields.
+// losesInvalidText reports whether encoding a value has replaced bytes that are not UTF-8. back is what the JSON of
+// original decodes to. It is for types with their own encoding, so it also looks at unexported fields.
 func losesInvalidText(original, back reflect.Value) bool {
 	if m, ok := reflect.TypeAssert[encoding.TextMarshaler](pointerToCopy(original)); ok {
 		if text, _ := m.MarshalText(); !utf8.Valid(text) {
@@ -22,7 +22,8 @@ func losesInvalidText(original, back reflect.Value) bool {
 	return invalidTexts{}.count(original) > invalidTexts{}.count(back)
 }
 
-// invalidTexts has the counts of the pointers, maps and slices that count has met, which may form cycles.
+// invalidTexts counts the texts in a value that are not UTF-8. It remembers its result for each pointer, map and slice,
+// so that it ends on a value with cycles.
 type invalidTexts map[reference]int
 
 type reference struct {

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"crypto/sha256"
-	"encoding/json"
 	"errors"
 	"log/slog"
 	"math"
@@ -316,5 +315,5 @@ func (a *Authorizer) callAuthorize(ctx context.Context, r AuthRequest) (_ *wire.
 }
 
 func validClaims(text []byte) bool {
-	return len(text) <= wire.CredentialsBytesMax && utf8.Valid(text) && json.Valid(text) && bytes.TrimSpace(text)[0] == '{'
+	return len(text) <= wire.CredentialsBytesMax && wire.IsJSON(text) && bytes.TrimSpace(text)[0] == '{'
 }
