@@ -78,10 +78,11 @@ type comparison struct {
 }
 
 const (
-	notUTF8   = "is not UTF-8: use a []byte"
-	rounded   = "would be rounded, because a number in an interface comes back as a float64: use a field of the number's type, or a string"
-	shifted   = "would come back as another instant, because JSON drops the seconds of its zone's offset: convert it with UTC()"
-	different = "would come back changed: give each field its own name in JSON, and name a field that has MarshalJSON instead of embedding it"
+	notUTF8      = "is not UTF-8: use a []byte"
+	mayNotBeUTF8 = "has a U+FFFD that may stand for a byte that is not UTF-8: keep the text in a string, a slice or a map, or remove that character"
+	rounded      = "would be rounded, because a number in an interface comes back as a float64: use a field of the number's type, or a string"
+	shifted      = "would come back as another instant, because JSON drops the seconds of its zone's offset: convert it with UTC()"
+	different    = "would come back changed: give each field its own name in JSON, and name a field that has MarshalJSON instead of embedding it"
 )
 
 func (c comparison) decodeAndCompare(original reflect.Value, data []byte) *problem {
@@ -103,8 +104,10 @@ func (c comparison) compare(original, back reflect.Value) *problem {
 	}
 	if original.CanInterface() && (encodesItself(t) || t == reflect.TypeFor[json.Number]()) && !hasPromotedEncoding(original) {
 		text := marshal(original)
-		if hasReplacement(text) && losesInvalidText(original, back) {
-			return &problem{text: notUTF8}
+		if hasReplacement(text) {
+			if p := checkReplacements(text, original, back); p != nil {
+				return p
+			}
 		}
 		if isSameJSON(text, marshal(back)) || reflect.DeepEqual(original.Interface(), back.Interface()) {
 			return nil

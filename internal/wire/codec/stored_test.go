@@ -65,6 +65,36 @@ func (n *note) UnmarshalJSON(data []byte) error {
 	return json.Unmarshal(data, &n.text)
 }
 
+// registry hides its text from reflection.
+type registry struct{ names *sync.Map }
+
+func newRegistry(name string) registry {
+	r := registry{new(sync.Map)}
+	r.names.Store(0, name)
+	return r
+}
+
+func (r registry) MarshalJSON() ([]byte, error) {
+	name, _ := r.names.Load(0)
+	return json.Marshal(name)
+}
+
+func (r *registry) UnmarshalJSON(data []byte) error {
+	var name string
+	err := json.Unmarshal(data, &name)
+	*r = newRegistry(name)
+	return err
+}
+
+type runes []rune
+
+func (r runes) MarshalText() ([]byte, error) { return []byte(string(r)), nil }
+
+func (r *runes) UnmarshalText(text []byte) error {
+	*r = runes(string(text))
+	return nil
+}
+
 type digest [2]byte
 
 func (d digest) MarshalText() ([]byte, error) { return d[:], nil }
@@ -144,6 +174,7 @@ func TestValuesThatWouldChangeAreRefused(t *testing.T) {
 		{store(note{text: "\xff"}), "it is not UTF-8"},
 		{store([]note{{text: "\ufffd"}, {text: "\ufffd\xff"}}), "[1] is not UTF-8"},
 		{store(rawText("\xff")), "it is not UTF-8"},
+		{store(newRegistry("\xff")), "may stand for a byte that is not UTF-8"},
 		{store(digest{1, 0xff}), "it is not UTF-8"},
 		{store(appended(1)), "could not be read again"},
 		{store(map[any]int{1: 1}), "has interfaces or pointers as keys"},
@@ -209,7 +240,7 @@ func TestValuesThatComeBackAreStored(t *testing.T) {
 		nil, 7, int64(1 << 53), 1e300, float64(large), float32(0.1), "\ufffd", `\ufffd`, []byte{0xff}, time.Now(), inner{2},
 		(*inner)(nil), []string(nil), struct{}{}, json.Number("1.50"), json.RawMessage(`{"b":1.0,"a":2}`), quoted{large},
 		historical.UTC(), struct{ time.Time }{time.Now()}, omitted{time.Time{}.In(historical.Location())},
-		note{text: "\ufffd"}, rawText("\ufffd"), json.RawMessage("[ \"\ufffd<\" ]"),
+		note{text: "\ufffd"}, rawText("\ufffd"), runes("\ufffd"), newRegistry("tea"), json.RawMessage("[ \"\ufffd<\" ]"),
 		map[string]any{"a": []any{1, nil, map[int]bool{1: true}}},
 	} {
 		if err := store(v); err != nil {
