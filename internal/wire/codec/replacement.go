@@ -2,94 +2,104 @@ package codec
 
 import (
 	"bytes"
-	"encoding"
 	"reflect"
 	"unicode/utf8"
 )
 
-const replacement = string(utf8.RuneError)
+// hasReplacement reports whether the output of encoding/json has a U+FFFD. That package writes one for each byte that is
+// not UTF-8, and a real one looks the same.
+func hasReplacement(data []byte) bool { return bytes.Contains(data, []byte(string(utf8.RuneError))) }
 
-// hasReplacement reports whether JSON has a U+FFFD. encoding/json writes one for each byte that is not UTF-8, and a real
-// one looks the same.
-func hasReplacement(data []byte) bool { return bytes.Contains(data, []byte(replacement)) }
-
-// checkReplacements reports a problem unless each U+FFFD in data is a real one. data is the JSON of original, and back is
-// what it decodes to. It is for types with their own encoding, so it also looks at unexported fields.
-func checkReplacements(data []byte, original, back reflect.Value) *problem {
-	if m, ok := reflect.TypeAssert[encoding.TextMarshaler](pointerToCopy(original)); ok {
-		if text, _ := m.MarshalText(); !utf8.Valid(text) {
-			return &problem{text: notUTF8}
+// countReplacements counts what decodes to a U+FFFD: that character, bytes that are not UTF-8, and the escape that other
+// encoders write for such a byte.
+func countReplacements(text []byte) int {
+	n := bytes.Count(text, []byte(`\ufffd`)) + bytes.Count(text, []byte(`\uFFFD`))
+	for _, r := range string(text) {
+		if r == utf8.RuneError {
+			n++
 		}
 	}
-	before, after := textCounter{}.count(original), textCounter{}.count(back)
+	return n
+}
+
+// checkReplacements is for a type with its own encoding. data is the JSON of original, and back is what data decodes to.
+// Nothing tells where a U+FFFD in data has come from, so original must have a real one for each.
+func checkReplacements(data []byte, original, back reflect.Value) *problem {
+	encoded := countReplacements(data)
+	if encoded == 0 || reflect.DeepEqual(original.Interface(), back.Interface()) {
+		return nil
+	}
+	w := textWalk{visited: map[referencePair]bool{}}
+	w.walk(original, back)
 	switch {
-	case before.invalid > after.invalid:
+	case w.hasLostText:
 		return &problem{text: notUTF8}
-	case before.replacements < countText(data).replacements: // reflection cannot see the text, as in a sync.Map
+	case w.replacements < encoded:
 		return &problem{text: mayNotBeUTF8}
 	}
 	return nil
 }
 
-// textCounts describes the strings and byte slices in a value.
-type textCounts struct {
-	invalid      int // how many of them are not UTF-8
-	replacements int // how many U+FFFD they have
+// textWalk visits the strings and byte slices of a value, also in unexported fields. It visits only the parts that
+// decoding has filled in a second value. Other parts may belong to other goroutines, or be as large as the program.
+type textWalk struct {
+	visited      map[referencePair]bool
+	replacements int  // in the texts that are UTF-8
+	hasLostText  bool // a text that is not UTF-8 has come back as UTF-8
 }
 
-func (n *textCounts) add(other textCounts) {
-	n.invalid += other.invalid
-	n.replacements += other.replacements
+type referencePair struct {
+	t              reflect.Type
+	original, back uintptr
 }
 
-func countText(text []byte) textCounts {
-	n := textCounts{replacements: bytes.Count(text, []byte(replacement))}
-	if !utf8.Valid(text) {
-		n.invalid = 1
+func (w *textWalk) walk(original, back reflect.Value) {
+	if !original.IsValid() || !back.IsValid() || original.Type() != back.Type() || back.IsZero() {
+		return
 	}
-	return n
-}
-
-// textCounter remembers the counts for each pointer, map and slice, so that it ends on a value with cycles.
-type textCounter map[reference]textCounts
-
-type reference struct {
-	t       reflect.Type
-	address uintptr
-	length  int
-}
-
-func (c textCounter) count(v reflect.Value) (n textCounts) {
-	switch v.Kind() {
-	case reflect.Pointer, reflect.Map, reflect.Slice:
-		r := reference{t: v.Type(), address: v.Pointer()}
-		if v.Kind() == reflect.Slice {
-			r.length = v.Len()
+	kind := original.Kind()
+	if kind == reflect.Pointer || kind == reflect.Map || kind == reflect.Slice {
+		pair := referencePair{original.Type(), original.Pointer(), back.Pointer()}
+		if pair.original == pair.back || w.visited[pair] {
+			return
 		}
-		if known, ok := c[r]; ok {
-			return known
-		}
-		c[r] = textCounts{}
-		defer func() { c[r] = n }()
+		w.visited[pair] = true
 	}
-	switch kind := v.Kind(); {
+	switch {
 	case kind == reflect.String:
-		n = countText([]byte(v.String()))
-	case kind == reflect.Slice && v.Type().Elem().Kind() == reflect.Uint8:
-		n = countText(v.Bytes())
-	case kind == reflect.Int32 && v.Int() == utf8.RuneError:
-		n.replacements = 1
+		w.addText([]byte(original.String()), []byte(back.String()))
+	case kind == reflect.Slice && original.Type().Elem().Kind() == reflect.Uint8:
+		w.addText(original.Bytes(), back.Bytes())
 	case kind == reflect.Pointer || kind == reflect.Interface:
-		n = c.count(v.Elem())
+		w.walk(original.Elem(), back.Elem())
 	case kind == reflect.Struct:
-		for _, field := range v.Fields() {
-			n.add(c.count(field))
+		for i := range original.NumField() {
+			w.walk(original.Field(i), back.Field(i))
 		}
-	case kind == reflect.Map || kind == reflect.Slice || kind == reflect.Array:
-		for key, value := range v.Seq2() {
-			n.add(c.count(key))
-			n.add(c.count(value))
+	case kind == reflect.Slice || kind == reflect.Array:
+		for i := range min(original.Len(), back.Len()) {
+			w.walk(original.Index(i), back.Index(i))
+		}
+	case kind == reflect.Map:
+		for key, value := range back.Seq2() {
+			if former := original.MapIndex(key); former.IsValid() {
+				w.addKey(key)
+				w.walk(former, value)
+			}
 		}
 	}
-	return n
+}
+
+func (w *textWalk) addKey(key reflect.Value) {
+	if key.Kind() == reflect.String {
+		w.replacements += countReplacements([]byte(key.String()))
+	}
+}
+
+func (w *textWalk) addText(original, back []byte) {
+	if utf8.Valid(original) {
+		w.replacements += countReplacements(original)
+	} else if utf8.Valid(back) {
+		w.hasLostText = true
+	}
 }

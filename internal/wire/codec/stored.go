@@ -79,7 +79,7 @@ type comparison struct {
 
 const (
 	notUTF8      = "is not UTF-8: use a []byte"
-	mayNotBeUTF8 = "has a U+FFFD that may stand for a byte that is not UTF-8: keep the text in a string, a slice or a map, or remove that character"
+	mayNotBeUTF8 = "encodes itself with a U+FFFD that may stand for a byte that is not UTF-8: remove it, or use a type without its own encoding"
 	rounded      = "would be rounded, because a number in an interface comes back as a float64: use a field of the number's type, or a string"
 	shifted      = "would come back as another instant, because JSON drops the seconds of its zone's offset: convert it with UTC()"
 	different    = "would come back changed: give each field its own name in JSON, and name a field that has MarshalJSON instead of embedding it"
@@ -104,10 +104,8 @@ func (c comparison) compare(original, back reflect.Value) *problem {
 	}
 	if original.CanInterface() && (encodesItself(t) || t == reflect.TypeFor[json.Number]()) && !hasPromotedEncoding(original) {
 		text := marshal(original)
-		if hasReplacement(text) {
-			if p := checkReplacements(text, original, back); p != nil {
-				return p
-			}
+		if p := checkReplacements(text, original, back); p != nil {
+			return p
 		}
 		if isSameJSON(text, marshal(back)) || reflect.DeepEqual(original.Interface(), back.Interface()) {
 			return nil

@@ -12,6 +12,8 @@ import (
 	"testing"
 	"time"
 
+	"google.golang.org/protobuf/types/known/structpb"
+
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/wire/codec"
 )
@@ -84,6 +86,24 @@ func (r *registry) UnmarshalJSON(data []byte) error {
 	err := json.Unmarshal(data, &name)
 	*r = newRegistry(name)
 	return err
+}
+
+// escaped writes a byte that is not UTF-8 as easyjson 0.9 does.
+type escaped struct{ Title string }
+
+func (e escaped) MarshalJSON() ([]byte, error) {
+	return []byte(`{"Title":"` + strings.ToValidUTF8(e.Title, `\ufffd`) + `"}`), nil
+}
+
+// player has a field that JSON leaves out, and that another goroutine may be changing.
+type player struct {
+	Name  string
+	cache map[int]string
+}
+
+func (p *player) UnmarshalJSON(data []byte) error {
+	type plain player
+	return json.Unmarshal(data, (*plain)(p))
 }
 
 type runes []rune
@@ -175,7 +195,9 @@ func TestValuesThatWouldChangeAreRefused(t *testing.T) {
 		{store([]note{{text: "\ufffd"}, {text: "\ufffd\xff"}}), "[1] is not UTF-8"},
 		{store(rawText("\xff")), "it is not UTF-8"},
 		{store(newRegistry("\xff")), "may stand for a byte that is not UTF-8"},
-		{store(digest{1, 0xff}), "it is not UTF-8"},
+		{store(digest{1, 0xff}), "may stand for a byte that is not UTF-8"},
+		{store(escaped{"\xff"}), "it is not UTF-8"},
+		{store(map[string]any{"body": json.RawMessage("\"\xff\"")}), "is not UTF-8"},
 		{store(appended(1)), "could not be read again"},
 		{store(map[any]int{1: 1}), "has interfaces or pointers as keys"},
 		{store(streamed(1)), "could not be read again"},
@@ -240,7 +262,8 @@ func TestValuesThatComeBackAreStored(t *testing.T) {
 		nil, 7, int64(1 << 53), 1e300, float64(large), float32(0.1), "\ufffd", `\ufffd`, []byte{0xff}, time.Now(), inner{2},
 		(*inner)(nil), []string(nil), struct{}{}, json.Number("1.50"), json.RawMessage(`{"b":1.0,"a":2}`), quoted{large},
 		historical.UTC(), struct{ time.Time }{time.Now()}, omitted{time.Time{}.In(historical.Location())},
-		note{text: "\ufffd"}, rawText("\ufffd"), runes("\ufffd"), newRegistry("tea"), json.RawMessage("[ \"\ufffd<\" ]"),
+		note{text: "\ufffd"}, rawText("\ufffd"), runes("\ufffd"), newRegistry("tea"), escaped{"\ufffd"},
+		player{"\ufffd", map[int]string{1: "\xff"}}, structpb.NewStringValue("\ufffd"), json.RawMessage("[ \"\ufffd<\" ]"),
 		map[string]any{"a": []any{1, nil, map[int]bool{1: true}}},
 	} {
 		if err := store(v); err != nil {
