@@ -1,10 +1,13 @@
 package app
 
 import (
+	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/store/state"
 	"github.com/baton-cluster/baton/worker/room"
 )
 
@@ -26,5 +29,37 @@ func TestClosedRoomDoesNotReplaceANewOne(t *testing.T) {
 		go func() { _, _ = g.Suspend(g.t.Context(), "game:1") }()
 		a.want("stop")
 		a.send(`{"type":"result","id":%d}`, a.room)
+	})
+}
+
+// The goroutine that looks for a room's host may be so late that the room has closed, and its successor has a host.
+func TestLateHostingOfAClosedRoomLeavesTheNewOneAlone(t *testing.T) {
+	runGame(t, func(g *game, a *scriptedApp) {
+		newRoom := func(epoch uint64) *room.Room {
+			r := room.New(&room.Config{Handlers: g, Clock: bubbleClock{began: time.Now()}}, "game:1", epoch, 1)
+			r.Join(g, wire.Tab{ID: "~1", Identity: "ada"}, true)
+			synctest.Wait()
+			return r
+		}
+		g.rooms[0].Close()
+		a.want("cancel")
+		var isDelayed atomic.Bool
+		goOn := make(chan struct{})
+		g.cfg.View = func(f func(*state.Reader)) {
+			if isDelayed.CompareAndSwap(false, true) {
+				<-goOn
+			}
+			g.log.View(f)
+		}
+		newRoom(2).Close()
+		defer newRoom(3).Close()
+		a.want("room")
+		close(goOn)
+		a.want("room", "cancel")
+		a.send(`{"type":"leaving"}`)
+		a.want("stop")
+		if _, err := g.choose("game:1", kindSave, ""); err != nil {
+			g.t.Errorf("the host cannot save its memory in a deploy: %v", err)
+		}
 	})
 }
