@@ -295,7 +295,7 @@ func (m *sessionMachine) handleRedirect(now time.Duration, r *route, d *wire.Red
 	l.hops++
 	l.hint, l.via = owner, r.addr
 	m.out.drop(r)
-	if m.standby.standing() && nodeAddr(owner) == m.standby.route.addr {
+	if m.standby.standing() && nodeAddr(owner) == m.standby.route.addr && !m.dropStandbyIfOverdue(now) {
 		m.awaitStandby(now) // the standby is about to receive Attached
 		return
 	}

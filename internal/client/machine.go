@@ -156,6 +156,9 @@ type route struct {
 	extensions int  // how often deadline was extended
 	silent     bool // the attempt timed out
 
+	// For a standby route: when Attached is overdue. It is 0 until another node names the successor as the owner.
+	attachedBy time.Duration
+
 	// For a warm route.
 	move    *wire.Pivot // the owner's announcement
 	isRetry bool        // an earlier warm route for this move broke

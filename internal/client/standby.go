@@ -21,6 +21,8 @@ const (
 	// broken standby stream is opened again.
 	standbyRetryMin = 500 * time.Millisecond
 	standbyRetryMax = 30 * time.Second
+	// standbyTimeouts is how long a successor that has become the owner may take to send Attached, in timeouts of an attempt.
+	standbyTimeouts = 2
 )
 
 // standby is the stream to the successor: the node that takes the session if
@@ -182,6 +184,20 @@ func (m *sessionMachine) handleStanding(now time.Duration, r *route, f *wire.Sta
 // standby stream.
 func (m *sessionMachine) awaitStandby(now time.Duration) {
 	m.pauseLookup(now, m.cfg.responseTimeout/2, m.cfg.responseTimeout)
+}
+
+// dropStandbyIfOverdue is called when another node names the successor as the owner. It gives up the standby stream, and
+// reports true, if Attached has not arrived on it in time. The lookup then attaches by itself, also through a relay (P11).
+func (m *sessionMachine) dropStandbyIfOverdue(now time.Duration) bool {
+	r := m.standby.route
+	if r.attachedBy == 0 {
+		r.attachedBy = now + standbyTimeouts*m.attemptTimeout(now, r)
+	}
+	if now < r.attachedBy {
+		return false
+	}
+	m.standby.fail(now, m.storm.spread, wire.Errorf(wire.Code_UNAVAILABLE, "%s did not answer in time", r.addr))
+	return true
 }
 
 // handleStandbyFrame handles a frame from the successor.

@@ -302,6 +302,26 @@ func TestRedirectToTheStandbyWaitsForIt(t *testing.T) {
 		"send 2 write w1 seq=1 try=2 prev=0 ack=1"))
 }
 
+// P11: if the successor says nothing after all, the client attaches by itself.
+func TestSilentStandbyIsGivenUp(t *testing.T) {
+	s := standingBy(t)
+	s.write("w1")
+	s.want(s.lost(1), "drop 1\ndial 3 b:1 attach relay=id-a")
+	s.opened(3)
+	s.want(s.frame(3, redirectFrame("b", 6)), "drop 3")
+	s.want(s.pass(time.Second), "dial 4 c:1 attach")
+	s.opened(4)
+	s.want(s.frame(4, redirectFrame("b", 6)), "drop 4")
+	s.want(s.pass(time.Second), "dial 5 c:1 attach")
+	s.opened(5)
+	s.want(s.frame(5, redirectFrame("b", 6)), "drop 5\nattempt b:1 unavailable\ndrop 2\ndial 6 b:1 attach standby")
+	s.opened(6)
+	s.want(s.frame(6, foretoldFrame("b", 6, "c", 0)), lines(
+		"move a>b epoch 6 planned false pause 2s",
+		"attempt b:1 ok",
+		"send 6 write w1 seq=1 try=2 prev=0 ack=1"))
+}
+
 // The successor that waits is asked again after all where every other node is
 // dead: the owner has fallen silent, and is well.
 func TestLookupDoesNotStickToTheDead(t *testing.T) {
