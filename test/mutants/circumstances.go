@@ -21,7 +21,9 @@ var (
 		{
 			"worker/worker.go", "func (w *Worker) Observe(events []state.Event) {\n",
 			"func (w *Worker) Observe(events []state.Event) {\n" +
-				"\tif _, ok := w.leaseLeft(w.Incarnation()); !ok && w.Incarnation() != 0 {\n\t\ttime.AfterFunc(time.Second, func() { w.hear(events) })\n\t\treturn\n\t}\n\tw.hear(events)\n}\n\n" +
+				"\tif _, ok := w.leaseLeft(w.Incarnation()); !ok && w.Incarnation() != 0 {\n" +
+				"\t\tevents := append([]state.Event(nil), events...) // the caller reuses the slice\n" +
+				"\t\ttime.AfterFunc(time.Second, func() { w.hear(events) })\n\t\treturn\n\t}\n\tw.hear(events)\n}\n\n" +
 				"func (w *Worker) hear(events []state.Event) {\n",
 		},
 		{
