@@ -29,10 +29,11 @@ const observerTimeout = time.Minute
 // the demo is valid without observers, only less thorough.
 func (d *demo) attachObservers(ctx context.Context, n *localcluster.Node) *observers {
 	o := &observers{ledger: d.ledger}
-	ctx, cancel := context.WithTimeout(ctx, localcluster.AdminTimeout)
+	// The reads do not get this timeout, because the ledger counts a read that fails as a violation.
+	attaching, cancel := context.WithTimeout(ctx, localcluster.AdminTimeout)
 	defer cancel()
 	c, err := baton.Dial(
-		ctx,
+		attaching,
 		baton.ClientConfig{Addrs: []string{n.User}, PKI: d.cluster.PKI, ResponseTimeout: observerTimeout, RequestTimeout: demoTimeout},
 	)
 	if err != nil {
@@ -48,7 +49,7 @@ func (d *demo) attachObservers(ctx context.Context, n *localcluster.Node) *obser
 		if err != nil {
 			continue
 		}
-		s, err := c.Resume(ctx, k.Session, secret)
+		s, err := c.Resume(attaching, k.Session, secret)
 		if err != nil {
 			continue
 		}
