@@ -62,3 +62,15 @@ func TestDeadlineEndsASessionInUse(t *testing.T) {
 		t.Error("the session has outlived its deadline")
 	}
 }
+
+// S16: an id is free from the deadline on, also before the command Expire has come.
+func TestOpenAfterTheDeadlineMakesANewSession(t *testing.T) {
+	h := newHarness(t)
+	h.attached()
+	h.ok(with(h.nodeCallCmd("s"), func(c *wire.Command) {
+		c.GetWrite().Attributes = &wire.SessionAttributes{TtlUs: wire.TTLNeverUS, DeadlineUs: h.time + second}
+	}))
+	h.tick(second)
+	h.ok(with(h.openCmd("s", "w1"), func(c *wire.Command) { c.GetOpen().Nonce = []byte("another nonce") }))
+	h.ok(h.nodeCallCmd("s"))
+}

@@ -14,9 +14,12 @@ import (
 	"testing"
 	"time"
 
+	"github.com/alexedwards/scs/v2"
+
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/backend"
+	"github.com/baton-cluster/baton/backend/scsstore"
 	"github.com/baton-cluster/baton/handlers"
 	"github.com/baton-cluster/baton/server"
 	"github.com/baton-cluster/baton/test/rig"
@@ -54,6 +57,7 @@ var table = map[string]func(fixture, *testing.T){
 	"a flood of strangers":          fixture.testFlood,
 	"remember me":                   fixture.testRememberMe,
 	"idle timeout":                  fixture.testIdleTimeout,
+	"a socket saves or checks":      fixture.testSocket,
 	"a deploy changes the timeout":  fixture.testChangedTimeout,
 	"a logout after a failed save":  fixture.testLogoutAfterFailedSave,
 	"a logout that is too large":    fixture.testLargeLogout,
@@ -80,6 +84,7 @@ func TestStores(t *testing.T) {
 			t.Run("watched logins of "+name, func(t *testing.T) { testWatches(t, c, map[string]fixture{name: f}) })
 		}
 	}
+	t.Run("a token in a header", fixtures["scs"].testTokenInHeader)
 	t.Run("kills", func(t *testing.T) { testKills(t, c, fixtures) })
 	t.Run("outage", func(t *testing.T) { testOutage(t, c, fixtures) })
 }
@@ -540,6 +545,49 @@ func (f fixture) testIdleTimeout(t *testing.T) {
 	rig.Eventually(t, "the idle login ends", func() bool { return len(used.do("list idler").Logins) == 0 })
 	used.want("user:ada")
 	idle.want("")
+}
+
+// A request that stays open, as a socket does, keeps its login by saving it, and not by loading it.
+func (f fixture) testSocket(t *testing.T) {
+	s := f.with(t, func(s *settings) { s.Idle = 6 })
+	saver := s.logIn(t, "saver")
+	saving := saver.start(slices.Repeat([]string{"wait", "save"}, 100)...)
+	checking := s.logIn(t, "checker").start(slices.Repeat([]string{"wait", "reload"}, 100)...)
+	for range time.Tick(500 * time.Millisecond) {
+		saving.advance()
+		if len(f.idsOf(t, "checker")) == 0 {
+			break
+		}
+		checking.advance()
+		if checking.response != nil {
+			t.Fatal("the checks have kept the login, or have failed:", checking.response.err)
+		}
+	}
+	saver.want("user:saver")
+}
+
+// Outside its middleware, the store for scs loads and commits a login by its token.
+func (f fixture) testTokenInHeader(t *testing.T) {
+	client, err := backend.New(backend.Config{Nodes: f.Nodes, Token: f.Token})
+	rig.Must(t, err)
+	defer client.Close()
+	manager := scs.New()
+	store, err := scsstore.New(manager, scsstore.Config{Client: client, Site: f.Site, User: userOf})
+	rig.Must(t, err)
+
+	b := f.logIn(t, "phone-app")
+	former := *b
+	ctx, err := store.Load(rig.Context(t), b.cookie)
+	rig.Must(t, err)
+	manager.Put(ctx, "theme", "dark")
+	rig.Must(t, manager.RenewToken(ctx))
+	b.cookie, _, err = store.Commit(ctx)
+	rig.Must(t, err)
+	if token := store.Token(ctx); token != b.cookie {
+		t.Errorf("Token returns %q, and Commit %q", token, b.cookie)
+	}
+	b.want("theme:dark user:phone-app")
+	former.want("")
 }
 
 // The new timeout reaches a login that only reads.

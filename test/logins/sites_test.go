@@ -4,6 +4,7 @@
 //
 //	put NAME VALUE, delete NAME   change a field. The field "user" names the user
 //	renew, logout, save           the library's calls for a new cookie that keeps the fields, a logout, and an early save
+//	reload                        loads the login again as a socket would, also if it has ended
 //	fill NAME BYTES               puts a value of that size
 //	trysave, reject               a save whose failure is ignored, and the status 401
 //	remember                      lets the login last a year
@@ -195,7 +196,9 @@ func (s *scsSite) run(ctx context.Context, w http.ResponseWriter, p *page, step 
 	case "remember":
 		s.SetDeadline(ctx, time.Now().AddDate(1, 0, 0))
 	case "stream":
-		return http.NewResponseController(w).Flush()
+		w.(http.Flusher).Flush()
+	case "reload":
+		_, err = s.store.Load(context.Background(), s.store.Token(ctx))
 	case "wait":
 		_, err = http.Head(s.gates + step[1])
 	case "watch":

@@ -85,7 +85,7 @@ func TestKilledImportEndsEqualToItsSource(t *testing.T) {
 	wantEqual()
 
 	ours.do("DEL s:1", "SET s:2 changed")
-	c.copy("import redis://"+old, "nothing was copied", "s:2")
+	c.copy("import redis://"+old, "nothing was copied", "s:2", "undo logouts")
 	c.copy("export redis://"+old+" --replace --yes", "--match")
 	c.copy("export redis://"+old+" --replace --match s:*", "--yes")
 	c.copy("export redis://" + old + " --replace --match s:* --yes")

@@ -85,6 +85,8 @@ def serve(request):
                 raise RuntimeError("crash")
             case ["save"]:
                 session.save()
+            case ["reload"]:
+                type(session)(session.session_key).load()
             case ["remember"]:
                 session.set_expiry(365 * 86400)
             case "wait", gate:

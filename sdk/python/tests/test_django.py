@@ -113,6 +113,19 @@ def test_a_logout_fails_if_the_forgotten_login_lives_on(site):
         slow.flush()
 
 
+def test_a_poll_does_not_end_a_change_of_password(visit):
+    cookie, rotated = log_in(), []
+
+    def change_password(session):
+        session.cycle_key()
+        SessionStore(cookie).flush()  # Django logs a poll out if its hash of the password is outdated
+        session["hash"] = "new"
+        rotated.append(session.session_key)
+
+    visit(cookie, change_password)
+    assert dict(SessionStore(rotated[0])) == {"user": "ada", "hash": "new"}
+
+
 def test_ending_the_others_rotates_the_cookie_and_keeps_the_id(site):
     cookie, _ = log_in(), log_in()
     session = SessionStore(cookie)

@@ -46,6 +46,7 @@ const steps = {
   logout: req => call(req, 'destroy'),
   hurry: req => void req.session.destroy(), // a logout that does not wait
   save: req => call(req, 'save'),
+  reload: req => call(req, 'reload').catch(() => {}),
   trysave: req => call(req, 'save').catch(() => {}),
   reject: req => req.res.status(401),
   remember: req => (req.session.cookie.maxAge = 365 * 86_400_000),
