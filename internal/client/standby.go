@@ -196,6 +196,7 @@ func (m *sessionMachine) dropStandbyIfOverdue(now time.Duration) bool {
 	if now < r.attachedBy {
 		return false
 	}
+	m.standby.successor = nil // or the next stream would stand by too, and get no more time than this one
 	m.standby.fail(now, m.storm.spread, wire.Errorf(wire.Code_UNAVAILABLE, "%s did not answer in time", r.addr))
 	return true
 }

@@ -314,10 +314,11 @@ func TestSilentStandbyIsGivenUp(t *testing.T) {
 	s.want(s.frame(4, redirectFrame("b", 6)), "drop 4")
 	s.want(s.pass(time.Second), "dial 5 c:1 attach")
 	s.opened(5)
-	s.want(s.frame(5, redirectFrame("b", 6)), "drop 5\nattempt b:1 unavailable\ndrop 2\ndial 6 b:1 attach standby")
+	s.want(s.frame(5, redirectFrame("b", 6)), "drop 5\nattempt b:1 unavailable\ndrop 2\ndial 6 b:1 attach")
 	s.opened(6)
+	s.want(s.pass(900*ms), "") // no other stream stands by meanwhile
 	s.want(s.frame(6, foretoldFrame("b", 6, "c", 0)), lines(
-		"move a>b epoch 6 planned false pause 2s",
+		"move a>b epoch 6 planned false pause 2.9s",
 		"attempt b:1 ok",
 		"send 6 write w1 seq=1 try=2 prev=0 ack=1"))
 }
