@@ -61,9 +61,8 @@ type conn struct {
 	mu      sync.Mutex
 	lastID  uint64
 	pending map[uint64]*exchange
-	// rooms counts the pending exchanges in which the app hosts a session's room, by session id. The exchange of a room that
-	// has closed may overlap with that of its successor, and may even begin later.
-	rooms map[string]int
+	// rooms has the pending exchanges in which the app hosts a session's room, by session id.
+	rooms map[string]*exchange
 }
 
 // typeServing returns the app's handlers for the session type typ. It returns nil if the app does not have that type,
@@ -79,7 +78,7 @@ func (c *conn) typeServing(typ, session string) *sessionType {
 func (c *conn) hosts(session string) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.rooms[session] > 0
+	return c.rooms[session] != nil
 }
 
 // isFull reports whether the app has recently refused a room for lack of memory.
@@ -105,7 +104,7 @@ type exchange struct {
 // memory.
 func (c *conn) begin(ctx context.Context, r *request) (*exchange, error) {
 	c.mu.Lock()
-	isRunOfHostedRoom := r.Type == "run" && c.rooms[r.Session] > 0
+	isRunOfHostedRoom := r.Type == "run" && c.rooms[r.Session] != nil
 	isAccepted := !c.leaving.Load() || isRunOfHostedRoom
 	if !isAccepted || c.ctx.Err() != nil {
 		c.mu.Unlock()
@@ -115,8 +114,7 @@ func (c *conn) begin(ctx context.Context, r *request) (*exchange, error) {
 	x := &exchange{conn: c, id: c.lastID, in: make(chan *message, 2), nextHello: c.process.nextHello()}
 	c.pending[x.id] = x
 	if r.Type == kindRoom {
-		x.room, x.in = r.Session, make(chan *message, 2*(roomSignalsMax+roomCallsMax))
-		c.rooms[x.room]++
+		x.room, x.in, c.rooms[r.Session] = r.Session, make(chan *message, 2*(roomSignalsMax+roomCallsMax)), x
 	}
 	c.mu.Unlock()
 	r.ID = x.id
@@ -203,9 +201,7 @@ func (c *conn) remove(id uint64) *exchange {
 // forget removes a pending exchange. c.mu is held.
 func (c *conn) forget(x *exchange) {
 	delete(c.pending, x.id)
-	if c.rooms[x.room] > 1 {
-		c.rooms[x.room]--
-	} else {
+	if c.rooms[x.room] == x {
 		delete(c.rooms, x.room)
 	}
 	c.reportIfDrained()

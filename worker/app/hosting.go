@@ -32,6 +32,7 @@ type hosting struct {
 	room  *room.Room
 	host  *room.Host
 	woken chan struct{}
+	ended chan struct{} // closed when the goroutine has ended
 
 	handover    handover
 	isSuspended atomic.Bool

@@ -196,7 +196,7 @@ func (p *Pool) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		seed:      rand.Uint64(),
 		out:       make(chan []byte, queuedMax),
 		pending:   map[uint64]*exchange{},
-		rooms:     map[string]int{},
+		rooms:     map[string]*exchange{},
 		left:      make(chan struct{}),
 		log:       p.cfg.Log.With("token", token.GetName(), "remote", r.RemoteAddr),
 	}

@@ -22,7 +22,8 @@ type hostings struct {
 	mu sync.Mutex
 	of map[*room.Room]*hosting
 	// bySession has the newest hosting of each session. For a short time a session may also have an older hosting,
-	// whose room belongs to an activation that has ended.
+	// whose room belongs to an activation that has ended. The newer hosting begins when the older one has ended, so the
+	// node and the apps never see two of them at work.
 	bySession map[string]*hosting
 	// suspensions counts, by session, the calls of Pool.Suspend whose function resume has not been called yet. No app
 	// may host the room of a session that has an entry.
@@ -101,11 +102,23 @@ func (p *Pool) Occupied(r *room.Room) {
 	if hs.of == nil {
 		hs.of, hs.bySession = map[*room.Room]*hosting{}, map[string]*hosting{}
 	}
-	h := &hosting{pool: p, room: r, host: r.Host(), woken: make(chan struct{}, 1), serving: make(chan struct{}, 1)}
+	former := hs.bySession[r.Session]
+	h := &hosting{
+		pool:    p,
+		room:    r,
+		host:    r.Host(),
+		woken:   make(chan struct{}, 1),
+		serving: make(chan struct{}, 1),
+		ended:   make(chan struct{}),
+	}
 	h.isSuspended.Store(hs.suspensions[r.Session] > 0)
 	hs.of[r], hs.bySession[r.Session] = h, h
 	go func() {
 		defer p.serving.Done()
+		defer close(h.ended)
+		if former != nil {
+			<-former.ended
+		}
 		for !p.endHostingIfDone(h) {
 			h.serveOrWait()
 		}

@@ -32,11 +32,11 @@ func TestClosedRoomDoesNotReplaceANewOne(t *testing.T) {
 	})
 }
 
-// The goroutine that looks for a room's host may be so late that the room has closed, and its successor has a host.
-func TestLateHostingOfAClosedRoomLeavesTheNewOneAlone(t *testing.T) {
+// The goroutine that looks for a room's host may be so late that the room has closed, and has a successor.
+func TestHostingsOfASessionDoNotOverlap(t *testing.T) {
 	runGame(t, func(g *game, a *scriptedApp) {
-		newRoom := func(epoch uint64) *room.Room {
-			r := room.New(&room.Config{Handlers: g, Clock: bubbleClock{began: time.Now()}}, "game:1", epoch, 1)
+		newRoom := func() *room.Room {
+			r := room.New(&room.Config{Handlers: g, Clock: bubbleClock{began: time.Now()}}, "game:1", 1, 1)
 			r.Join(g, wire.Tab{ID: "~1", Identity: "ada"}, true)
 			synctest.Wait()
 			return r
@@ -51,11 +51,12 @@ func TestLateHostingOfAClosedRoomLeavesTheNewOneAlone(t *testing.T) {
 			}
 			g.log.View(f)
 		}
-		newRoom(2).Close()
-		defer newRoom(3).Close()
-		a.want("room")
+		newRoom().Close()
+		newRoom().Close()
+		defer newRoom().Close()
+		a.want()
 		close(goOn)
-		a.want("room", "cancel")
+		a.want("room", "cancel", "room")
 		a.send(`{"type":"leaving"}`)
 		a.want("stop")
 		if _, err := g.choose("game:1", kindSave, ""); err != nil {
