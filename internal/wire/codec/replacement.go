@@ -2,6 +2,7 @@ package codec
 
 import (
 	"bytes"
+	"encoding/json"
 	"reflect"
 	"unicode/utf8"
 )
@@ -26,7 +27,7 @@ func countReplacements(text []byte) int {
 // Nothing tells where a U+FFFD in data has come from, so original must have a real one for each.
 func checkReplacements(data []byte, original, back reflect.Value) *problem {
 	encoded := countReplacements(data)
-	if encoded == 0 || reflect.DeepEqual(original.Interface(), back.Interface()) {
+	if encoded == 0 {
 		return nil
 	}
 	w := textWalk{visited: map[referencePair]bool{}}
@@ -70,8 +71,10 @@ func (w *textWalk) walk(original, back reflect.Value) {
 		w.addText([]byte(original.String()), []byte(back.String()))
 	case kind == reflect.Slice && original.Type().Elem().Kind() == reflect.Uint8:
 		w.addText(original.Bytes(), back.Bytes())
-	case kind == reflect.Pointer || kind == reflect.Interface:
+	case kind == reflect.Pointer:
 		w.walk(original.Elem(), back.Elem())
+	case kind == reflect.Interface && !original.IsNil():
+		w.walk(original.Elem(), convert(back.Elem(), original.Elem().Type()))
 	case kind == reflect.Struct:
 		for i := range original.NumField() {
 			w.walk(original.Field(i), back.Field(i))
@@ -88,6 +91,15 @@ func (w *textWalk) walk(original, back reflect.Value) {
 			}
 		}
 	}
+}
+
+// convert decodes the JSON of v as the type t, such as a map that has come back for a struct. It returns v if it cannot.
+func convert(v reflect.Value, t reflect.Type) reflect.Value {
+	converted := reflect.New(t)
+	if v.Type() == t || !v.CanInterface() || json.Unmarshal(marshal(v), converted.Interface()) != nil {
+		return v
+	}
+	return converted.Elem()
 }
 
 func (w *textWalk) addKey(key reflect.Value) {

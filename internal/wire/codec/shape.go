@@ -194,17 +194,26 @@ func isOpaque(t reflect.Type) bool {
 	return t.NumField() > 0
 }
 
-var encodingInterfaces = []reflect.Type{
-	reflect.TypeFor[json.Marshaler](),
-	reflect.TypeFor[json.Unmarshaler](),
-	reflect.TypeFor[jsonv2.MarshalerTo](),
-	reflect.TypeFor[jsonv2.UnmarshalerFrom](),
-	reflect.TypeFor[encoding.TextAppender](),
-	reflect.TypeFor[encoding.TextMarshaler](),
-	reflect.TypeFor[encoding.TextUnmarshaler](),
-}
+var (
+	marshalers = []reflect.Type{
+		reflect.TypeFor[json.Marshaler](),
+		reflect.TypeFor[jsonv2.MarshalerTo](),
+		reflect.TypeFor[encoding.TextAppender](),
+		reflect.TypeFor[encoding.TextMarshaler](),
+	}
+	unmarshalers = []reflect.Type{
+		reflect.TypeFor[json.Unmarshaler](),
+		reflect.TypeFor[jsonv2.UnmarshalerFrom](),
+		reflect.TypeFor[encoding.TextUnmarshaler](),
+	}
+)
 
 // encodesItself reports whether encoding/json calls a method of the type, in either direction.
 func encodesItself(t reflect.Type) bool {
-	return slices.ContainsFunc(encodingInterfaces, reflect.PointerTo(t).Implements)
+	return marshalsItself(t) || slices.ContainsFunc(unmarshalers, reflect.PointerTo(t).Implements)
+}
+
+// marshalsItself reports whether encoding/json calls a method of the type to write it.
+func marshalsItself(t reflect.Type) bool {
+	return slices.ContainsFunc(marshalers, reflect.PointerTo(t).Implements)
 }

@@ -73,6 +73,7 @@ func checkDecoding(data []byte, v any, t reflect.Type) *problem {
 // fields beside exported ones, the difference between nil and empty, and the type of the value in an interface.
 type comparison struct {
 	isInInterface bool // the reader gets each number as a float64
+	keepsNumbers  bool // a type that decodes itself has read all numbers exactly, also those in interfaces
 	// visited has the pointers that were followed inside a type that encodes itself, where they may form a cycle.
 	visited map[any]bool
 }
@@ -103,24 +104,35 @@ func (c comparison) compare(original, back reflect.Value) *problem {
 		return nil
 	}
 	if original.CanInterface() && (encodesItself(t) || t == reflect.TypeFor[json.Number]()) && !hasPromotedEncoding(original) {
-		text := marshal(original)
-		if p := checkReplacements(text, original, back); p != nil {
-			return p
-		}
-		if isSameJSON(text, marshal(back)) || reflect.DeepEqual(original.Interface(), back.Interface()) {
-			return nil
-		}
-		if c.visited == nil {
-			c.visited = map[any]bool{}
-		}
-		p := c.compareByKind(original, back) // the encoding may differ from call to call
-		if p != nil && (p.text == different || p.path == "" && p.text != notUTF8) {
-			const advice = "use no omitempty on a field with a default, and keep large numbers out of interfaces"
-			p.text = fmt.Sprintf("would come back changed: let %v decode what it encodes, %s", t, advice)
-		}
-		return p
+		return c.compareOwnEncoding(original, back)
 	}
 	return c.compareByKind(original, back)
+}
+
+// compareOwnEncoding compares values of a type that encodes or decodes itself.
+func (c comparison) compareOwnEncoding(original, back reflect.Value) *problem {
+	if reflect.DeepEqual(original.Interface(), back.Interface()) {
+		return nil
+	}
+	t, text := original.Type(), marshal(original)
+	isSame := isSameJSON(text, marshal(back))
+	if marshalsItself(t) || t == reflect.TypeFor[json.Number]() {
+		if p := checkReplacements(text, original, back); p != nil || isSame {
+			return p
+		}
+	} else if isSame { // encoding/json has written the fields, and may have lost some
+		c.keepsNumbers = true
+		return c.compareByKind(original, back)
+	}
+	if c.visited == nil {
+		c.visited = map[any]bool{}
+	}
+	p := c.compareByKind(original, back) // the encoding may differ from call to call
+	if p != nil && (p.text == different || p.path == "" && p.text != notUTF8) {
+		const advice = "use no omitempty on a field with a default, and keep large numbers out of interfaces"
+		p.text = fmt.Sprintf("would come back changed: let %v decode what it encodes, %s", t, advice)
+	}
+	return p
 }
 
 func (c comparison) compareByKind(original, back reflect.Value) *problem {
@@ -173,13 +185,13 @@ func (c comparison) compareByKind(original, back reflect.Value) *problem {
 
 // compareInterfaces converts what has come back, such as a map for a struct, to the original's type before it compares.
 func (c comparison) compareInterfaces(original, back reflect.Value) *problem {
-	c.isInInterface = true
+	c.isInInterface = !c.keepsNumbers
 	switch {
 	case original.IsNil() && back.IsNil():
 		return nil
 	case original.IsNil():
 		return &problem{text: different}
-	case isLargeInteger(original.Elem()) && !encodesItself(original.Elem().Type()):
+	case c.isInInterface && isLargeInteger(original.Elem()) && !encodesItself(original.Elem().Type()):
 		return &problem{text: rounded}
 	case !back.IsNil() && back.Elem().Type() == original.Elem().Type():
 		return c.compare(original.Elem(), back.Elem())
@@ -198,8 +210,9 @@ func (c comparison) compareFields(original, back reflect.Value) *problem {
 		case isInlined && !(f.IsExported() && encodesItself(dereference(a).Type())):
 			p = c.compareFields(dereference(a), dereference(b))
 		case isInlined || name != "":
-			isQuoted := strings.Contains(f.Tag.Get("json"), ",string")
-			p = comparison{c.isInInterface && !isQuoted, c.visited}.compare(a, b)
+			field := c
+			field.isInInterface = c.isInInterface && !strings.Contains(f.Tag.Get("json"), ",string")
+			p = field.compare(a, b)
 		}
 		if p != nil {
 			return p.under(".%s", f.Name)

@@ -97,13 +97,23 @@ func (e escaped) MarshalJSON() ([]byte, error) {
 
 // player has a field that JSON leaves out, and that another goroutine may be changing.
 type player struct {
-	Name  string
+	Data  any
 	cache map[int]string
 }
 
-func (p *player) UnmarshalJSON(data []byte) error {
+func (p player) MarshalJSON() ([]byte, error) {
 	type plain player
-	return json.Unmarshal(data, (*plain)(p))
+	return json.Marshal(plain(p))
+}
+
+// exact only decodes itself, and then rounds no number.
+type exact struct{ Data any }
+
+func (e *exact) UnmarshalJSON(data []byte) error {
+	type plain exact
+	d := json.NewDecoder(bytes.NewReader(data))
+	d.UseNumber()
+	return d.Decode((*plain)(e))
 }
 
 type runes []rune
@@ -196,6 +206,8 @@ func TestValuesThatWouldChangeAreRefused(t *testing.T) {
 		{store(rawText("\xff")), "it is not UTF-8"},
 		{store(newRegistry("\xff")), "may stand for a byte that is not UTF-8"},
 		{store(digest{1, 0xff}), "may stand for a byte that is not UTF-8"},
+		{store(player{Data: []string{"\xff"}}), "it is not UTF-8"},
+		{store(exact{errors.New("declined")}), "Data is a errors.errorString, which has no exported fields"},
 		{store(escaped{"\xff"}), "it is not UTF-8"},
 		{store(map[string]any{"body": json.RawMessage("\"\xff\"")}), "is not UTF-8"},
 		{store(appended(1)), "could not be read again"},
@@ -263,12 +275,15 @@ func TestValuesThatComeBackAreStored(t *testing.T) {
 		(*inner)(nil), []string(nil), struct{}{}, json.Number("1.50"), json.RawMessage(`{"b":1.0,"a":2}`), quoted{large},
 		historical.UTC(), struct{ time.Time }{time.Now()}, omitted{time.Time{}.In(historical.Location())},
 		note{text: "\ufffd"}, rawText("\ufffd"), runes("\ufffd"), newRegistry("tea"), escaped{"\ufffd"},
-		player{"\ufffd", map[int]string{1: "\xff"}}, structpb.NewStringValue("\ufffd"), json.RawMessage("[ \"\ufffd<\" ]"),
-		map[string]any{"a": []any{1, nil, map[int]bool{1: true}}},
+		player{[]string{"\ufffd"}, map[int]string{1: "\xff"}}, structpb.NewStringValue("\ufffd"), json.RawMessage("[ \"\ufffd<\" ]"),
+		map[string]any{"a": []any{1, nil, map[int]bool{1: true}}}, exact{[]string{"\ufffd"}},
 	} {
 		if err := store(v); err != nil {
 			t.Errorf("with %#v: %v", v.Any, err)
 		}
+	}
+	if err := store(exact{int64(large)}); err != nil {
+		t.Errorf("a type that decodes numbers exactly: %v", err)
 	}
 }
 
