@@ -88,7 +88,11 @@ const (
 
 func (c comparison) decodeAndCompare(original reflect.Value, data []byte) *problem {
 	back := reflect.New(original.Type())
-	if err := json.Unmarshal(data, back.Interface()); err != nil {
+	d := json.NewDecoder(bytes.NewReader(data))
+	if c.keepsNumbers {
+		d.UseNumber()
+	}
+	if err := d.Decode(back.Interface()); err != nil {
 		const advice = "use a concrete type that JSON can decode, and a pointer where MarshalJSON needs one, as in *big.Int"
 		return &problem{text: fmt.Sprintf("could not be read again (%v): %s", err, advice)}
 	}
@@ -188,6 +192,8 @@ func (c comparison) compareInterfaces(original, back reflect.Value) *problem {
 	c.isInInterface = !c.keepsNumbers
 	switch {
 	case original.IsNil() && back.IsNil():
+		return nil
+	case original.IsNil() && back.CanInterface() && string(marshal(back)) == "null": // such as a nil pointer from a type's own decoder
 		return nil
 	case original.IsNil():
 		return &problem{text: different}

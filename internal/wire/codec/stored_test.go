@@ -106,14 +106,18 @@ func (p player) MarshalJSON() ([]byte, error) {
 	return json.Marshal(plain(p))
 }
 
-// exact only decodes itself, and then rounds no number.
+// exact only decodes itself. It rounds no number, and turns a nil interface into a nil map.
 type exact struct{ Data any }
 
 func (e *exact) UnmarshalJSON(data []byte) error {
 	type plain exact
 	d := json.NewDecoder(bytes.NewReader(data))
 	d.UseNumber()
-	return d.Decode((*plain)(e))
+	err := d.Decode((*plain)(e))
+	if e.Data == nil {
+		e.Data = map[string]any(nil)
+	}
+	return err
 }
 
 type runes []rune
@@ -282,8 +286,10 @@ func TestValuesThatComeBackAreStored(t *testing.T) {
 			t.Errorf("with %#v: %v", v.Any, err)
 		}
 	}
-	if err := store(exact{int64(large)}); err != nil {
-		t.Errorf("a type that decodes numbers exactly: %v", err)
+	for _, data := range []any{nil, int64(large), []map[string]any{{"id": int64(large)}}} {
+		if err := store(exact{data}); err != nil {
+			t.Errorf("a type that decodes itself, with %v: %v", data, err)
+		}
 	}
 }
 
