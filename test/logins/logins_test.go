@@ -552,7 +552,9 @@ func (f fixture) testSocket(t *testing.T) {
 	s := f.with(t, func(s *settings) { s.Idle = 6 })
 	saver := s.logIn(t, "saver")
 	saving := saver.start(slices.Repeat([]string{"wait", "save"}, 100)...)
+	defer saving.finish() // before the test's context ends, or the site would be left waiting at a gate
 	checking := s.logIn(t, "checker").start(slices.Repeat([]string{"wait", "reload"}, 100)...)
+	defer checking.finish()
 	for range time.Tick(500 * time.Millisecond) {
 		saving.advance()
 		if len(f.idsOf(t, "checker")) == 0 {
