@@ -156,7 +156,8 @@ type route struct {
 	extensions int  // how often deadline was extended
 	silent     bool // the attempt timed out
 
-	// For a standby route: when Attached is overdue. It is 0 until another node names the successor as the owner.
+	// attachedBy is the time by which the frame Attached must arrive on a standby route. It is 0 until another node names
+	// the successor as the owner.
 	attachedBy time.Duration
 
 	// For a warm route.

@@ -21,7 +21,8 @@ const (
 	// broken standby stream is opened again.
 	standbyRetryMin = 500 * time.Millisecond
 	standbyRetryMax = 30 * time.Second
-	// standbyTimeouts is how long a successor that has become the owner may take to send Attached, in timeouts of an attempt.
+	// standbyTimeouts times attemptTimeout is how long the client waits for the frame Attached on its standby stream,
+	// once another node has named the successor as the owner.
 	standbyTimeouts = 2
 )
 
@@ -186,8 +187,9 @@ func (m *sessionMachine) awaitStandby(now time.Duration) {
 	m.pauseLookup(now, m.cfg.responseTimeout/2, m.cfg.responseTimeout)
 }
 
-// dropStandbyIfOverdue is called when another node names the successor as the owner. It gives up the standby stream, and
-// reports true, if Attached has not arrived on it in time. The lookup then attaches by itself, also through a relay (P11).
+// dropStandbyIfOverdue is called when another node names the successor as the owner. If the successor has not sent the
+// frame Attached in time, dropStandbyIfOverdue closes the standby stream and reports true. The client then opens a new stream
+// to the owner, directly or through a relay (P11).
 func (m *sessionMachine) dropStandbyIfOverdue(now time.Duration) bool {
 	r := m.standby.route
 	if r.attachedBy == 0 {

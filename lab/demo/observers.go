@@ -29,7 +29,7 @@ const observerTimeout = time.Minute
 // the demo is valid without observers, only less thorough.
 func (d *demo) attachObservers(ctx context.Context, n *localcluster.Node) *observers {
 	o := &observers{ledger: d.ledger}
-	// The reads do not get this timeout, because the ledger counts a read that fails as a violation.
+	// This timeout covers only dialing and attaching. A read that timed out on a slow machine would fail the demo.
 	attaching, cancel := context.WithTimeout(ctx, localcluster.AdminTimeout)
 	defer cancel()
 	c, err := baton.Dial(

@@ -23,8 +23,9 @@ func countReplacements(text []byte) int {
 	return n
 }
 
-// checkReplacements is for a type with its own encoding. data is the JSON of original, and back is what data decodes to.
-// Nothing tells where a U+FFFD in data has come from, so original must have a real one for each.
+// checkReplacements reports a problem if a type's own encoder may have replaced a byte that is not UTF-8 with U+FFFD. data is
+// the JSON of original, and back is what data decodes to. A replaced byte looks like a real U+FFFD in JSON, so the fields of
+// original must contain that character at least as often as data does.
 func checkReplacements(data []byte, original, back reflect.Value) *problem {
 	encoded := countReplacements(data)
 	if encoded == 0 {
