@@ -77,7 +77,7 @@ const (
 	CodeDeadlineExceeded = Code(wire.Code_DEADLINE_EXCEEDED)
 	// A fault of Baton: please report it with baton debug.
 	CodeInternal = Code(wire.Code_INTERNAL)
-	// The client was away for more than a minute or while its stream closed as too slow, or the session was restored: open a new stream.
+	// The client was away for more than a minute, or the session was restored: open a new stream.
 	CodeStreamLost = Code(wire.Code_STREAM_LOST)
 	// The stream has closed, or you have ended your messages, so nothing more can be sent.
 	CodeStreamEnded = Code(wire.Code_STREAM_ENDED)

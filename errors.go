@@ -94,8 +94,7 @@ var (
 	ErrStateTooNew = &Error{Code: CodeStateTooNew}
 	// ErrUpgradeFailed refuses calls and queries while the application's upgrade hook fails.
 	ErrUpgradeFailed = &Error{Code: CodeUpgradeFailed}
-	// ErrStreamLost ends a stream whose client was away for a minute, or whose session was restored. A client also gets it in
-	// place of ErrStreamTooSlow if it was reconnecting when the stream closed.
+	// ErrStreamLost ends a stream whose client was away for a minute, or whose session was restored.
 	ErrStreamLost = &Error{Code: CodeStreamLost}
 	// ErrStreamTooSlow ends a stream whose client has left too many messages unread.
 	ErrStreamTooSlow = &Error{Code: CodeStreamTooSlow}

@@ -175,7 +175,7 @@ func (s *session) delaysMessage(r *request) bool {
 }
 
 // makesSpaceFor lets the streams free what they can if the log has refused a request for lack of space. It reports
-// whether one of them is released for that. The request may then run once more. s.mu is held.
+// whether one of them loses its list for that. The request may then run once more. s.mu is held.
 func (s *session) makesSpaceFor(r *request, code wire.Code) bool {
 	s.updateStreams()
 	lacksBytes := code == wire.Code_COLLECTIONS_FULL || code == wire.Code_BUDGET_EXCEEDED // no quota counts the lists
@@ -203,7 +203,7 @@ func taskOf(w *wire.Write) *wire.TimerID {
 func (s *session) tellStreamsOfCommit(w *wire.Write, res *wire.Result) {
 	if lists := res.GetSlowStreams(); len(lists) > 0 && s.act != nil {
 		s.updateStreams()
-		s.streams.ReleaseLists(lists)
+		s.streams.ShedLists(lists)
 	}
 	if task := taskOf(w); task != nil {
 		s.streams.NoteTaskCommitted(task)

@@ -140,7 +140,7 @@ func (m *streamMessage) finish(b *batch, r *request, _ *wire.Result, err error) 
 	}
 }
 
-// streamUpkeep is the work that trims, closes, parks or releases a stream.
+// streamUpkeep is the work that trims, closes, sheds, parks or releases a stream.
 type streamUpkeep streams.Step
 
 func (u streamUpkeep) run(b *batch, _ *request) (*wire.Write, error) {
@@ -158,6 +158,9 @@ func (u streamUpkeep) run(b *batch, _ *request) (*wire.Write, error) {
 			return nil
 		case u.Release != nil, u.Park:
 			tx.ReleaseStream(u.Timer.GetKey(), u.Release)
+			return nil
+		case u.Shed != nil:
+			tx.ShedStream(u.Timer.GetKey(), u.Shed)
 			return nil
 		case u.Close != nil:
 			return tx.CloseStream(u.Timer.GetKey(), u.Close)

@@ -189,6 +189,31 @@ func TestBacklogGivesWayToACall(t *testing.T) {
 	})
 }
 
+// TestReconnectingClientLearnsThatItWasTooSlow: the stream is shed and its close hook runs while the client is away.
+func TestReconnectingClientLearnsThatItWasTooSlow(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w, c, id := newStreamWorld(t)
+		other := c.join()
+		c.say(id, 1, 9, 100<<10)
+		c.awaitTaken(1)
+		c.hangUp()
+		w.must(&wire.Command{Kind: &wire.Command_SetLimits{SetLimits: &wire.SetLimits{ItemBytesMax: 1 << 20}}})
+		other.ok(other.write("fill", ""), "")
+		w.run(time.Second)
+		w.wantKeys("too_slow9", "1")
+
+		c.attach("a", false)
+		c.attached()
+		c.sendInput(&wire.StreamInput{Stream: id})
+		c.awaitEnd(wire.Code_STREAM_TOO_SLOW)
+		c.sendInput(&wire.StreamInput{Stream: id, Leave: true})
+		c.streamOutput((*wire.StreamOutput).GetReleased)
+		if timers := w.row("s").GetTimers(); len(timers) > 0 {
+			t.Errorf("the session keeps %v", timers)
+		}
+	})
+}
+
 func TestErasureDeletesOnlyDeliveredPieces(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, c, id := newStreamWorld(t)

@@ -710,7 +710,7 @@ sections:
         number: 200
         status: 500
         is: [public]
-        text: "The client was away for more than a minute or while its stream closed as too slow, or the session was restored: open a new stream"
+        text: "The client was away for more than a minute, or the session was restored: open a new stream"
       - name: stream_too_slow
         number: 203
         status: 500

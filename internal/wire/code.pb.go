@@ -110,7 +110,7 @@ const (
 	Code_JOB_NOT_DONE           Code = 184 // there are sessions left
 	Code_MOVE_REJECTED          Code = 185 // by the source, the target or the application
 	Code_MOVE_DEFERRED          Code = 186 // by the source, the target or the application; retry later
-	Code_STREAM_LOST            Code = 200 // The client was away for more than a minute or while its stream closed as too slow, or the session was restored: open a new stream
+	Code_STREAM_LOST            Code = 200 // The client was away for more than a minute, or the session was restored: open a new stream
 	Code_STREAM_ENDED           Code = 202 // The stream has closed, or you have ended your messages, so nothing more can be sent
 	Code_STREAM_TOO_SLOW        Code = 203 // Too many messages waited for the client: open a new stream, and read it without pausing
 	Code_KEYS_ROTATED           Code = 210 // Another rotation came first

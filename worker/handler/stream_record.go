@@ -194,15 +194,29 @@ func (tx *Tx) ReleaseStream(id string, end *wire.StreamEnd) {
 	if t == nil {
 		return
 	}
-	if t.GetState().GetStream().GetEnd() == nil {
-		tx.markClosed(t, end)
-	}
-	tx.over.drafts.remove(tx.over.base, wire.StreamList(id))
+	tx.deleteStreamList(t, end)
 	change := tx.editStream(t)
 	change.State.Stream.Released = true
 	if change.State.Stream.HookRan {
 		change.Cancel, change.State, change.Payload = true, nil, nil
 	}
+}
+
+// ShedStream is like ReleaseStream, but keeps the record for a client that has yet to learn of the end.
+func (tx *Tx) ShedStream(id string, end *wire.StreamEnd) {
+	tx.mu.Lock()
+	defer tx.mu.Unlock()
+	if t := tx.findStream(id); t != nil {
+		tx.deleteStreamList(t, end)
+	}
+}
+
+// deleteStreamList deletes a stream's list, and closes the stream with the given end if it is open. tx.mu is held.
+func (tx *Tx) deleteStreamList(t *wire.Timer, end *wire.StreamEnd) {
+	if t.GetState().GetStream().GetEnd() == nil {
+		tx.markClosed(t, end)
+	}
+	tx.over.drafts.remove(tx.over.base, wire.StreamList(t.GetId().GetKey()))
 }
 
 // ParkStream keeps a stream whose close hook has run for wire.StreamRetention.

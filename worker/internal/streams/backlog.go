@@ -11,6 +11,19 @@ const (
 	trimBytesMin = 64 << 10
 )
 
+// isLosingList reports whether the stream's list is about to be deleted.
+func (s *stream) isLosingList() bool { return s.release != nil || s.mustShed }
+
+// clientEnd returns the end that the client of an unreleased stream gets, or nil if the stream is open. It differs from
+// the record's end if the stream was shed after it had closed, because the client may then lack messages. A stream that
+// has sent messages and has no list was shed: a trim leaves an empty list.
+func (s *stream) clientEnd() *wire.StreamEnd {
+	if s.list == nil && s.record.GetSent() > 0 {
+		return endTooSlow
+	}
+	return s.record.GetEnd()
+}
+
 // isCongested reports whether the session holds so many answers for the client that it takes no further message of that
 // client.
 func (s *stream) isCongested() bool { return s.list.GetBytes() > wire.StreamBacklogHigh }
@@ -30,18 +43,18 @@ func (s *stream) needsTrim() bool {
 
 // backlog returns the size of the stream's list, or 0 if the list is about to shrink.
 func (s *stream) backlog() uint64 {
-	if s.release != nil || s.needsTrim() {
+	if s.isLosingList() || s.needsTrim() {
 		return 0
 	}
 	return s.list.GetBytes()
 }
 
-// releaseSlowReaders marks the streams for release whose backlogs exceed a limit.
-func (t *Table) releaseSlowReaders() {
+// shedSlowReaders marks the streams for shedding whose backlogs exceed a limit.
+func (t *Table) shedSlowReaders() {
 	total := uint64(0)
 	for _, s := range t.streams {
 		if s.backlog() > wire.StreamBacklogMax {
-			s.releaseAs(endTooSlow)
+			s.mustShed = true
 		}
 		total += s.backlog()
 	}
@@ -76,7 +89,7 @@ func (s *stream) requestAck() {
 	}
 }
 
-// Shed marks the stream with the largest backlog for release, so that its reader does not take the space of the
+// Shed marks the stream with the largest backlog for shedding, so that its reader does not take the space of the
 // session's other work (P9). It reports false if no backlog is large enough to matter.
 func (t *Table) Shed() bool {
 	var largest *stream
@@ -86,17 +99,17 @@ func (t *Table) Shed() bool {
 		}
 	}
 	if largest != nil {
-		largest.releaseAs(endTooSlow)
+		largest.mustShed = true
 	}
 	return largest != nil
 }
 
-// ReleaseLists marks the streams with the given lists for release, because their readers have too many unread bytes in
+// ShedLists marks the streams with the given lists for shedding, because their readers have too many unread bytes in
 // all sessions together.
-func (t *Table) ReleaseLists(names []string) {
+func (t *Table) ShedLists(names []string) {
 	for _, s := range t.streams {
 		if s.backlog() > 0 && slices.Contains(names, s.listName) {
-			s.releaseAs(endTooSlow)
+			s.mustShed = true
 		}
 	}
 }

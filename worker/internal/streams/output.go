@@ -33,11 +33,11 @@ func (t *Table) Deliver(read Pieces) (isIncomplete bool) {
 	return isIncomplete
 }
 
-// hasOutput reports whether there is a frame for a stream's follower. A stream that is about to be released gets none,
-// because its state may be older than what the client has seen.
+// hasOutput reports whether there is a frame for a stream's follower. A stream that is about to lose its list gets none.
+// After a restore, its state may be older than what the client has seen.
 func (t *Table) hasOutput(s *stream) bool {
 	f := s.follower
-	if f == nil || s.release != nil {
+	if f == nil || s.isLosingList() {
 		return false
 	}
 	owesAck := f.toldTaken < s.record.GetTaken()
@@ -76,7 +76,7 @@ func (t *Table) sendFrame(s *stream, read Pieces) bool {
 		}
 	}
 	if s.isAtEnd() {
-		out.End = s.record.GetEnd()
+		out.End = s.clientEnd()
 	}
 	if len(out.Pieces) == 0 && out.End == nil && out.Taken == f.toldTaken {
 		return false

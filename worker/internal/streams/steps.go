@@ -8,13 +8,15 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// Step is a Write that a stream needs. Exactly one of Release, Close, Park, TrimTo and Message is set.
+// Step is a Write that a stream needs. Exactly one of Release, Shed, Close, Park, TrimTo and Message is set.
 type Step struct {
 	Timer    *wire.TimerID // has the stream's name, and its id as the key
 	Identity string        // of the stream's client; set unless the step has a Message
 
 	// Release deletes the stream's list. It is the end of the stream if that is still open.
 	Release *wire.StreamEnd
+	// Shed is like Release, but keeps the stream's record, from which the client learns why its messages are gone.
+	Shed *wire.StreamEnd
 	// Close closes the stream. Its client still gets all messages.
 	Close *wire.StreamEnd
 	// Park keeps the closed stream for its absent client.
@@ -33,7 +35,7 @@ type Step struct {
 
 // hasMessage reports whether the hook for a message of the stream may run now.
 func (s *stream) hasMessage() bool {
-	return s.follower != nil && len(s.follower.inbox) > 0 && s.release == nil && s.close == nil && !s.isCongested()
+	return s.follower != nil && len(s.follower.inbox) > 0 && !s.isLosingList() && s.close == nil && !s.isCongested()
 }
 
 // upkeep returns the step without a hook that the stream needs, and whether there is one.
@@ -42,6 +44,8 @@ func (s *stream) upkeep() (Step, bool) {
 	switch {
 	case s.release != nil:
 		step.Release = s.release
+	case s.mustShed:
+		step.Shed = endTooSlow
 	case s.close != nil:
 		step.Close = s.close
 	case s.needsTrim():
@@ -59,11 +63,11 @@ func (s *stream) upkeep() (Step, bool) {
 // HasWork reports whether Steps or Deliver would do something, or a client is absent.
 func (t *Table) HasWork() bool {
 	return slices.ContainsFunc(t.streams, func(s *stream) bool {
-		return s.follower == nil || s.release != nil || s.close != nil || s.needsTrim() || s.hasMessage() || t.hasOutput(s)
+		return s.follower == nil || s.isLosingList() || s.close != nil || s.needsTrim() || s.hasMessage() || t.hasOutput(s)
 	})
 }
 
-// Steps yields the Writes that the streams need, the most urgent first: releases and closes, trims, and then one
+// Steps yields the Writes that the streams need, the most urgent first: releases, sheds and closes, trims, and then one
 // message of each stream in turn. The stream that has waited longest comes first. A step is yielded again until Update
 // shows its effect.
 //

@@ -61,6 +61,8 @@ type stream struct {
 	received    uint64        // the last piece that the client has acknowledged
 	// release, if set, means that the stream is to be released, and is its end if it is still open.
 	release *wire.StreamEnd
+	// mustShed means that the stream's list is to be deleted, because its client is too slow; see backlog.go.
+	mustShed bool
 	// close, if set, is the end with which the stream is to close because of its producers; see producers.go and space.go.
 	close *wire.StreamEnd
 	// noSpace is the stream's end if it closes for lack of space. The session's state does not show that, so
@@ -122,6 +124,7 @@ func (t *Table) Update(c Committed, now time.Duration) {
 		}
 		s.change, s.timer, s.record = c.Change, timer, record
 		s.list = findList(c.Collections, s.listName)
+		s.mustShed = s.mustShed && s.list != nil
 		s.isAbandoned = s.isAbandoned || s.follower == nil && record.GetParked()
 		s.dropTakenMessages()
 		if record.Life() != c.Life {
@@ -135,7 +138,7 @@ func (t *Table) Update(c Committed, now time.Duration) {
 		}
 		return isGone
 	})
-	t.releaseSlowReaders()
+	t.shedSlowReaders()
 	t.checkTasks(c.Timers)
 	t.forgetEndedTasks(c.Timers)
 }

@@ -1,6 +1,7 @@
 package streams
 
 import (
+	"cmp"
 	"fmt"
 	"iter"
 	"slices"
@@ -31,17 +32,17 @@ type session struct {
 	pieceBytes int
 }
 
-// set commits a stream's record, and a list that has the pieces from first to last.
+// set commits a stream's record, and a list that has the pieces from first to last. If last is 0, there is no list.
 func (s *session) set(id string, record *wire.StreamRecord, first, last uint64) {
 	record.Tab, record.Identity = ada.ID, ada.Identity
 	s.Timers = slices.DeleteFunc(s.Timers, func(t *wire.Timer) bool { return t.GetId().GetKey() == id })
 	s.Timers = append(s.Timers, &wire.Timer{Id: &wire.TimerID{Key: id}, State: &wire.TimerState{Stream: record}})
 	list := &wire.Collection{Name: wire.StreamList(id), Last: last, Count: last + 1 - first}
 	list.Bytes = list.Count * uint64(s.pieceBytes)
-	if old := findList(s.Collections, list.Name); old != nil {
-		s.Collections[slices.Index(s.Collections, old)] = list
-	} else {
-		s.Collections = append(s.Collections, list) // the tests add streams in the order of their ids
+	s.Collections = slices.DeleteFunc(s.Collections, func(l *wire.Collection) bool { return l.GetName() == list.Name })
+	if last > 0 {
+		s.Collections = append(s.Collections, list)
+		slices.SortFunc(s.Collections, func(a, b *wire.Collection) int { return cmp.Compare(a.GetName(), b.GetName()) })
 	}
 	s.Change++
 	s.table.Update(s.Committed, 0)
@@ -67,6 +68,8 @@ func (s *session) steps() (steps []string) {
 		switch {
 		case step.Release != nil:
 			steps = append(steps, fmt.Sprint(id, " ", step.Release.GetReason().Label()))
+		case step.Shed != nil:
+			steps = append(steps, fmt.Sprint(id, " ", step.Shed.GetReason().Label()))
 		case step.Close != nil:
 			steps = append(steps, fmt.Sprint(id, " closes with ", step.Close.GetCode().Label()))
 		case step.TrimTo != 0:
@@ -154,17 +157,21 @@ func TestStreamOfAnEarlierLifeIsLostBeforeItSendsAnything(t *testing.T) {
 	}
 }
 
-// TestReleaseIsNoCleanEnd: a handler has closed the stream cleanly, but the client's messages are deleted unread.
-func TestReleaseIsNoCleanEnd(t *testing.T) {
-	s, conn := &session{pieceBytes: wire.StreamPieceBytesMax}, &fakeConn{}
-	s.set("a", &wire.StreamRecord{}, 1, 1)
-	s.receive(t, conn, &wire.StreamInput{Stream: "a", Paused: true})
-	s.set("a", &wire.StreamRecord{End: &wire.StreamEnd{}}, 1, 40)
-	s.table.Deliver(s.pieces)
-	wantSteps(t, s, "a too_slow")
-	s.set("a", &wire.StreamRecord{End: &wire.StreamEnd{}, Released: true}, 1, 0)
-	if len(conn.outputs) != 1 || conn.outputs[0].GetEnd().GetCode() != wire.Code_STREAM_TOO_SLOW || !s.table.IsEmpty() {
-		t.Errorf("the client got %v", conn.outputs)
+// TestDeletedListIsNoCleanEnd: a handler has closed the stream cleanly, but the client's messages are deleted unread.
+func TestDeletedListIsNoCleanEnd(t *testing.T) {
+	for isReleased, want := range map[bool]wire.Code{false: wire.Code_STREAM_TOO_SLOW, true: wire.Code_STREAM_LOST} {
+		s, conn := &session{pieceBytes: wire.StreamPieceBytesMax}, &fakeConn{}
+		s.set("a", &wire.StreamRecord{}, 1, 1)
+		s.receive(t, conn, &wire.StreamInput{Stream: "a", Paused: true})
+		s.set("a", &wire.StreamRecord{End: &wire.StreamEnd{}, Sent: 40}, 1, 40)
+		s.table.Deliver(s.pieces)
+		wantSteps(t, s, "a too_slow")
+		s.set("a", &wire.StreamRecord{End: &wire.StreamEnd{}, Sent: 40, Released: isReleased}, 1, 0)
+		s.table.Deliver(s.pieces)
+		wantSteps(t, s)
+		if len(conn.outputs) != 1 || conn.outputs[0].GetEnd().GetCode() != want || s.table.IsEmpty() != isReleased {
+			t.Errorf("released %v: the client got %v", isReleased, conn.outputs)
+		}
 	}
 }
 
