@@ -90,7 +90,8 @@ func (t *Table) sendFrame(s *stream, read Pieces) bool {
 // that the list no longer has, whatever it says now.
 func (t *Table) acknowledge(s *stream, received uint64) {
 	f := s.follower
-	s.received = max(s.received, min(received, s.list.GetLast()), s.list.First()-1)
+	last := max(s.list.GetLast(), f.sent) // a shed stream has no list
+	s.received = max(s.received, min(received, last), s.list.First()-1)
 	f.sent = max(f.sent, s.received)
 	for len(f.inFlight) > 0 && f.inFlight[0].lastPiece <= s.received {
 		t.addUnacknowledged(f.conn, -f.inFlight[0].cost)

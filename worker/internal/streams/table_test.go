@@ -175,6 +175,23 @@ func TestDeletedListIsNoCleanEnd(t *testing.T) {
 	}
 }
 
+func TestShedStreamFreesTheWindow(t *testing.T) {
+	s, conn := &session{pieceBytes: wire.StreamPieceBytesMax}, &fakeConn{}
+	s.set("a", &wire.StreamRecord{}, 1, 4)
+	s.receive(t, conn, &wire.StreamInput{Stream: "a"})
+	s.table.Deliver(s.pieces)
+	s.set("a", &wire.StreamRecord{End: endTooSlow, Sent: 4}, 1, 0)
+	s.table.Deliver(s.pieces)
+	s.set("b", &wire.StreamRecord{}, 1, 1)
+	s.receive(t, conn, &wire.StreamInput{Stream: "a", Received: 4})
+	s.receive(t, conn, &wire.StreamInput{Stream: "b"})
+	conn.outputs = nil
+	s.table.Deliver(s.pieces)
+	if len(conn.outputs) != 1 || conn.outputs[0].GetStream() != "b" {
+		t.Errorf("the connection got %d frames, want one of the other stream", len(conn.outputs))
+	}
+}
+
 func TestLargestBacklogClosesAtTheSessionsLimit(t *testing.T) {
 	s := &session{pieceBytes: 1 << 20}
 	for _, id := range "abcdefgh" {
