@@ -175,7 +175,7 @@ func (s *session) delaysMessage(r *request) bool {
 }
 
 // makesSpaceFor lets the streams free what they can if the log has refused a request for lack of space. It reports
-// whether one of them loses its list for that. The request may then run once more. s.mu is held.
+// whether a stream's unread messages will be deleted. The request may then run once more. s.mu is held.
 func (s *session) makesSpaceFor(r *request, code wire.Code) bool {
 	s.updateStreams()
 	lacksBytes := code == wire.Code_COLLECTIONS_FULL || code == wire.Code_BUDGET_EXCEEDED // no quota counts the lists

@@ -14,9 +14,9 @@ const (
 // isLosingList reports whether the stream's list is about to be deleted.
 func (s *stream) isLosingList() bool { return s.release != nil || s.mustShed }
 
-// clientEnd returns the end that the client of an unreleased stream gets, or nil if the stream is open. It differs from
-// the record's end if the stream was shed after it had closed, because the client may then lack messages. A stream that
-// has sent messages and has no list was shed: a trim leaves an empty list.
+// clientEnd returns the end to send to the client of an unreleased stream, or nil if the stream is open. If the stream
+// was shed, its client may lack messages, so the result is endTooSlow even if a handler had closed the stream cleanly.
+// A missing list shows that the stream was shed, because deleting acknowledged pieces keeps the list, even when it is empty.
 func (s *stream) clientEnd() *wire.StreamEnd {
 	if s.list == nil && s.record.GetSent() > 0 {
 		return endTooSlow

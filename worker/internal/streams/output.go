@@ -33,8 +33,8 @@ func (t *Table) Deliver(read Pieces) (isIncomplete bool) {
 	return isIncomplete
 }
 
-// hasOutput reports whether there is a frame for a stream's follower. A stream that is about to lose its list gets none.
-// After a restore, its state may be older than what the client has seen.
+// hasOutput reports whether there is a frame for a stream's follower. There is none while the stream's messages are about
+// to be deleted. This matters after a restore, when the stream's state may be older than what its client has seen.
 func (t *Table) hasOutput(s *stream) bool {
 	f := s.follower
 	if f == nil || s.isLosingList() {

@@ -61,7 +61,7 @@ type stream struct {
 	received    uint64        // the last piece that the client has acknowledged
 	// release, if set, means that the stream is to be released, and is its end if it is still open.
 	release *wire.StreamEnd
-	// mustShed means that the stream's list is to be deleted, because its client is too slow; see backlog.go.
+	// mustShed is set when too many messages wait for the client, until a Write has deleted them; see Step.Shed.
 	mustShed bool
 	// close, if set, is the end with which the stream is to close because of its producers; see producers.go and space.go.
 	close *wire.StreamEnd
