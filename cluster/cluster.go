@@ -102,6 +102,9 @@ func Open(ctx context.Context, config Config) (*Cluster, error) {
 		return nil, wire.Errorf(wire.Code_INTERNAL,
 			"a new cluster was being made in %s when that was interrupted: run `baton recover` again", cfg.Dir)
 	}
+	if err := closeToOlderBuilds(c.record); err != nil {
+		return nil, err
+	}
 	c.keyspace = keyread.New(keyread.Config{View: c.fsm.View, Peers: cfg.Peers, Clock: cfg.Clock, CallTimeout: cfg.Timings.Call})
 	c.group = group.New(c.groupConfig(), machine{c.fsm})
 	c.ctx = c.group.Context()
@@ -116,6 +119,7 @@ func Open(ctx context.Context, config Config) (*Cluster, error) {
 		decisions:    make(chan jumpDecision),
 	}
 	c.group.WhileLeader(c.timeKeeper.run)
+	c.group.WhileLeader(c.riseToPeerLevel)
 	c.fsm.Subscribe(c.onApplied)
 	if err := c.openGroup(); err != nil {
 		return nil, err

@@ -85,7 +85,7 @@ func checkFounder(id string, level uint32) error {
 // prepare records in the data directory that this node's log may get entries of the given feature level, so that
 // older builds refuse the directory. It fails if this build does not support that level.
 func (l *Levels) prepare(level uint32) error {
-	if err := wire.CheckOldestLevel("the cluster", level); err != nil {
+	if err := wire.CheckPeerLevel(level); err != nil {
 		return err
 	}
 	if err := checkBuild("node "+l.cfg.Name, wire.FeatureLevel, level); err != nil {

@@ -29,7 +29,7 @@ func TestLevels(t *testing.T) {
 		t.Errorf("an older build joins: %v", err)
 	}
 
-	err = joiner.c.join(ctx, &wire.FindResp{Addr: leader.addr, Level: wire.OldestLevel - 1})
+	err = joiner.c.join(ctx, &wire.FindResp{Addr: leader.addr, Level: wire.OldestPeerLevel - 1})
 	if !errors.Is(err, wire.ErrLevelTooOld) || !isPermanentRefusal(err) || joiner.c.record.Level() != 0 {
 		t.Errorf("joining a cluster below the oldest level: %v", err)
 	}

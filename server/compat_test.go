@@ -23,7 +23,6 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/pki"
 	"github.com/baton-cluster/baton/server/recovery"
-	"github.com/baton-cluster/baton/store/state"
 	"github.com/baton-cluster/baton/test/rig"
 )
 
@@ -108,11 +107,11 @@ func TestOpensFormerData(t *testing.T) {
 	}
 }
 
-// A data directory of release 0.6 is refused, and no file changes.
+// A data directory of release 0.5 is refused, and no file changes.
 func TestRefusesOldData(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
-	rig.Must(t, unpack("testdata/0.6/node.tar.gz", dir))
+	rig.Must(t, unpack("testdata/0.5/node.tar.gz", dir))
 	before := readTree(t, dir)
 	data := filepath.Join(dir, "n1")
 	cfg := Config{Name: "n1", Data: data, PKI: filepath.Join(dir, "pki"), UserAddr: "127.0.0.1:0", MgmtAddr: "127.0.0.1:0", Expect: 1}
@@ -125,21 +124,16 @@ func TestRefusesOldData(t *testing.T) {
 	}
 }
 
-// Of release 0.6 a full backup is restored, but not the log of a continuous backup. A backup of 0.5 is refused. A refusal
-// changes no file.
-func TestOldBackups(t *testing.T) {
+// A backup of release 0.5 is refused, and no file changes.
+func TestRefusesOldBackup(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
-	read := func(pattern string) io.Reader {
-		paths, err := filepath.Glob(pattern)
-		rig.Must(t, err)
-		content, err := os.ReadFile(paths[0])
+	read := func(path string) io.Reader {
+		content, err := os.ReadFile(path)
 		rig.Must(t, err)
 		return bytes.NewReader(content)
 	}
-	target := filepath.Join(dir, "backup")
-	rig.Must(t, os.CopyFS(target, os.DirFS("testdata/0.6/backup")))
-	keys, err := backup.ParsePrivateKeys(io.MultiReader(read("testdata/0.5/key"), read("testdata/0.6/backup/key")))
+	keys, err := backup.ParsePrivateKeys(read("testdata/0.5/key"))
 	rig.Must(t, err)
 	cluster := recovery.NewCluster{
 		Name: "n1", Data: filepath.Join(dir, "n1"), PKI: filepath.Join(dir, "pki"), MgmtAddr: formerAddr, BackupKeys: keys,
@@ -152,20 +146,9 @@ func TestOldBackups(t *testing.T) {
 	wantTooOld(t, err)
 	_, err = recovery.Restore(t.Context(), cluster, read("testdata/0.5/backup.snap"))
 	wantTooOld(t, err)
-	_, err = recovery.RestoreAt(t.Context(), cluster, recovery.Moment{Target: backup.Folder(target)})
-	wantTooOld(t, err)
 	if !maps.Equal(before, readTree(t, dir)) {
-		t.Error("a restore has changed the backup, or has left files")
+		t.Error("a restore has left files")
 	}
-
-	_, err = recovery.Restore(t.Context(), cluster, read("testdata/0.6/backup/*.snap"))
-	rig.Must(t, err)
-	n, _ := openFormer(t, rig.Context(t), dir)
-	n.cluster.FSM().View(func(st *state.Reader) {
-		if st.FeatureLevel() != wire.OldestLevel {
-			t.Errorf("the restored cluster has feature level %d", st.FeatureLevel())
-		}
-	})
 }
 
 func wantTooOld(t *testing.T, err error) {

@@ -36,7 +36,7 @@ func applyRevoke(tx *state.Tx, c *wire.Revoke, res *wire.Result) {
 	id, identity := c.GetSession(), c.GetIdentity()
 	switch s := headerOfLive(tx, id); {
 	case id == "" && identity == "",
-		id != "" && state.CheckSessionID(id) != wire.Code_OK,
+		id != "" && tx.CheckSessionID(id) != wire.Code_OK,
 		len(identity) > wire.IdentityBytesMax,
 		c.GetIssuedUs() <= 0:
 		res.Code = wire.Code_BAD_REQUEST

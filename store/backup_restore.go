@@ -38,7 +38,7 @@ const formerLeaseUS = 10_000_000
 
 func applyBeginRestore(tx *state.Tx, c *wire.BeginRestore, res *wire.Result) {
 	id := c.GetSession()
-	if res.Code = cmp.Or(state.CheckSessionID(id), checkSlotAtRest(tx, id)); res.Code != wire.Code_OK {
+	if res.Code = cmp.Or(tx.CheckSessionID(id), checkSlotAtRest(tx, id)); res.Code != wire.Code_OK {
 		return
 	}
 	if v := tx.Restore(id, c.GetNonce()); v != nil {
@@ -56,6 +56,7 @@ func applyBeginRestore(tx *state.Tx, c *wire.BeginRestore, res *wire.Result) {
 		Token:        c.GetToken(),
 		StateVersion: c.GetStateVersion(),
 		IsNew:        c.GetIsNew(),
+		User:         userAtLevel5(tx, c),
 		DeadlineUS:   c.GetDeadlineUs(),
 	}}
 	if old := headerOfLive(tx, id); old != nil && c.GetOverwrite() {
@@ -64,6 +65,7 @@ func applyBeginRestore(tx *state.Tx, c *wire.BeginRestore, res *wire.Result) {
 	size := max(int(min(c.GetBytes(), restoreBytesMax)), v.Draft.Bytes())
 	switch code := checkRestoredSession(tx, v); {
 	case !validLabel(c.GetNonce()), !validLabel(c.GetSecretHash()), v.Draft.Attributes().Check() != nil,
+		wire.CheckLoginUser(v.Draft.User) != nil,
 		len(c.GetIdentity()) > wire.IdentityBytesMax, len(c.GetAddress()) > wire.AddressBytesMax, len(c.GetToken()) > wire.AppCodeBytesMax:
 		res.Code = wire.Code_BAD_REQUEST
 	case code != wire.Code_OK:

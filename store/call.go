@@ -78,7 +78,7 @@ func resolveKey(tx *state.Tx, firstEpoch uint64, c *wire.Write, res *wire.Result
 		return false
 	}
 	res.Reply, res.Code = tx.LookUpKey(c.GetSession(), firstEpoch, c.Record())
-	if res.Code == wire.Code_TOO_MANY_KEYS && deletesOnly(c) && tx.AllowsOverdraft(c.Record(), c.GetReply()) {
+	if res.Code == wire.Code_TOO_MANY_KEYS && freesSpace(tx, c) && tx.AllowsOverdraft(c.Record(), c.GetReply()) {
 		res.Code = wire.Code_OK
 	}
 	res.Duplicate = res.Reply != nil

@@ -174,7 +174,7 @@ func reportImported(tx *state.Tx, session string, exportedIn uint64, res *wire.R
 	if n := len(history); n < 2 || history[n-2].Epoch != exportedIn || history[n-1].Reason != state.ReasonOtherCell {
 		return false
 	}
-	reportSession(tx, findSession(tx, session, res), res)
+	reportSession(tx, findStoredSession(tx, session, res), res) // its deadline may have passed on the way
 	return true
 }
 

@@ -256,6 +256,9 @@ func applyPurgeSessions(tx *state.Tx, _ *wire.PurgeSessions, res *wire.Result) {
 		return countSlotsIn(own.GetSlots(), one) == 0 && !own.GetIncoming().Contains(one.First)
 	}
 	batch, more := nextSessions(tx, cells.Row().GetRecovery().GetPurgedTo())
+	if tx.IsAtLevel5() && len(batch) == purgeMax {
+		more = true // even if no session follows
+	}
 	for _, s := range batch {
 		if isForeign(s.ID) {
 			tx.RemoveSession(s, false)

@@ -398,3 +398,24 @@ func TestExportNeedsTheFrozenState(t *testing.T) {
 		}
 	}
 }
+
+func TestSessionWhoseDeadlinePassesOnItsWayIsImported(t *testing.T) {
+	c, id := newTrio(t), idsInSlots(1, 0, 1)[0]
+	row := c.must(0, c.openCmd(0, id)).Row
+	c.must(0, &wire.Write{
+		Session: id, Epoch: row.Epoch, Owner: row.Owner, Seen: row.Change, Origin: fromHook(),
+		Attributes: &wire.SessionAttributes{TtlUs: ttl, DeadlineUs: second},
+	})
+	h := &wire.Handoff{Generation: 1, Target: 1, Count: 1}
+	for _, step := range c.handoffSteps(h, nil)[:2] {
+		step()
+	}
+	c.export(h, id)
+	page := readParcels(c.cells[0], h, 1<<20, id)[0]
+	page.Roster, page.Live = nil, true
+	target := c.cells[1]
+	results, _ := target.Apply(target.Index()+1, &wire.Entry{TimeUs: 2 * second, Commands: []*wire.Command{commandOf(page)}})
+	if res := results[0]; res.Code != wire.Code_OK || res.Row.GetId() != id || !target.IsPastDeadline(target.Header(id)) {
+		t.Errorf("the import gives %v", res)
+	}
+}

@@ -88,7 +88,7 @@ func applyExpire(tx *state.Tx, c *wire.Expire, res *wire.Result) {
 // that the id is free at once, however far the command Expire lags (S16). A recovering cell may not end sessions yet.
 func headerOfLive(tx *state.Tx, id string) *state.Session {
 	s := tx.Header(id)
-	if s == nil || !tx.IsPastDeadline(s) || tx.Cells().Recovering() {
+	if s == nil || !tx.CountsAsExpired(s) || tx.Cells().Recovering() {
 		return s
 	}
 	endSession(tx, tx.Edit(id), wire.Code_SESSION_EXPIRED, "session expired")

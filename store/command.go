@@ -1,6 +1,7 @@
 package store
 
 import (
+	"cmp"
 	"fmt"
 	"reflect"
 	"unicode/utf8"
@@ -93,7 +94,7 @@ func CanApply(c *wire.Command) bool {
 
 // CheckLevel returns UPGRADE_NOT_FINAL if a cluster of the given feature level must not write a command, or one of its fields.
 func CheckLevel(c *wire.Command, level uint32) error {
-	level = max(level, wire.OldestLevel)
+	level = cmp.Or(level, wire.OldestPeerLevel)
 	if d := declarationOf(c); d != nil && d.level > level {
 		return wire.ErrNeedsLevel(d.name, d.level, level)
 	}

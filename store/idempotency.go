@@ -19,7 +19,7 @@ func init() {
 func applyRecordRefusal(tx *state.Tx, c *wire.RecordRefusal, res *wire.Result) {
 	id, key, firstEpoch := c.GetSession(), c.GetKey(), c.GetFirstEpoch()
 	switch {
-	case state.CheckSessionID(id) != wire.Code_OK, key == nil, firstEpoch > state.EpochMax, c.GetCode() <= wire.Code_OK:
+	case tx.CheckSessionID(id) != wire.Code_OK, key == nil, firstEpoch > state.EpochMax, c.GetCode() <= wire.Code_OK:
 		res.Code = wire.Code_BAD_REQUEST
 		return
 	case !tx.HasSession(id) && tx.MissingSessionCode(id) == wire.Code_OTHER_CELL:
@@ -54,7 +54,7 @@ func lookUpOutcome(tx *state.Tx, id string, firstEpoch uint64, key *wire.KeyedCa
 // all sessions with the id. The caller has found no session that this Open has opened.
 func openOnce(tx *state.Tx, c *wire.OpenSession, res *wire.Result) wire.Code {
 	id, key := c.GetSession(), c.GetKeys().GetOwn()
-	if code := state.CheckSessionID(id); code != wire.Code_OK {
+	if code := tx.CheckSessionID(id); code != wire.Code_OK {
 		return code
 	}
 	if code := tx.Cells().CheckHome(id); code != wire.Code_OK {

@@ -16,7 +16,7 @@ func init() {
 // it keeps the sessions' attachments (F1), so that clients can return to the new owner without another commit. The indexes
 // of the sessions that cannot be assigned are listed in res.Skipped.
 func applyInherit(tx *state.Tx, c *wire.Inherit, res *wire.Result) {
-	if n := len(c.GetSessions()); n == 0 || n > wire.IdleBatchMax || !isValidPlan(c.GetSessions(), c.GetNewOwners()) {
+	if n := len(c.GetSessions()); n == 0 || n > wire.IdleBatchMax || !isValidPlan(tx, c.GetSessions(), c.GetNewOwners()) {
 		res.Code = wire.Code_BAD_REQUEST
 		return
 	}

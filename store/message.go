@@ -19,13 +19,13 @@ func init() {
 	)
 }
 
-// checkSends validates the messages that a Write sends to other sessions, without reference to the state.
-func checkSends(sends []*wire.Message) wire.Code {
+// checkSends validates the messages that a Write sends to other sessions.
+func checkSends(tx *state.Tx, sends []*wire.Message) wire.Code {
 	var total state.Size
 	for _, m := range sends {
 		total = total.Plus(state.MessageSize(m))
 		switch {
-		case state.CheckSessionID(m.GetTo()) != wire.Code_OK:
+		case tx.CheckSessionID(m.GetTo()) != wire.Code_OK:
 			return wire.Code_BAD_SESSION_ID
 		case m.GetMethod() == "" || len(m.GetMethod()) > wire.MethodBytesMax || len(m.GetTraceparent()) > wire.TraceparentBytes || !isValidOpen(m.GetOpen()):
 			return wire.Code_BAD_REQUEST

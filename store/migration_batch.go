@@ -42,7 +42,7 @@ func checkBeginBatch(tx *state.Tx, c *wire.BeginMigration) wire.Code {
 // applyBatchPivot applies a CommitPivot to m, a migration of a batch of sessions. Only the first pivot that moves at
 // least one session takes effect (H10). A repeat of that pivot is a duplicate, and any other pivot is refused.
 func applyBatchPivot(tx *state.Tx, m *wire.Migration, c *wire.CommitPivot, res *wire.Result) {
-	hasBadID := func(p *wire.BatchedPivot) bool { return state.CheckSessionID(p.GetSession()) != wire.Code_OK }
+	hasBadID := func(p *wire.BatchedPivot) bool { return tx.CheckSessionID(p.GetSession()) != wire.Code_OK }
 	switch batch := c.GetBatch(); {
 	case len(batch) == 0, len(batch) > wire.MoveBatchMax, slices.ContainsFunc(batch, hasBadID):
 		res.Code = wire.Code_BAD_REQUEST

@@ -15,7 +15,7 @@ func init() {
 // example because a client has attached, is skipped.
 func applyMoveIdle(tx *state.Tx, c *wire.MoveIdle, res *wire.Result) {
 	source := state.OwnerOf(c.GetSource())
-	if !isValidPlan(c.GetMoves(), c.GetTargets()) || len(c.GetMoves()) > wire.IdleBatchMax {
+	if !isValidPlan(tx, c.GetMoves(), c.GetTargets()) || len(c.GetMoves()) > wire.IdleBatchMax {
 		res.Code = wire.Code_BAD_REQUEST
 		return
 	}

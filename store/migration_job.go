@@ -97,7 +97,7 @@ func startDrain(tx *state.Tx, j *wire.Job, c *wire.StartJob, res *wire.Result) {
 func startRebalance(tx *state.Tx, j *wire.Job, c *wire.StartJob, res *wire.Result) {
 	open := tx.OpenJobs()
 	switch other := slices.IndexFunc(open, func(o *wire.Job) bool { return o.Kind == j.Kind }); {
-	case !isValidPlan(c.GetPlan(), c.GetTargets()) || len(c.GetPlan()) == 0 || j.Worker != "" || c.GetIncarnation() != 0 || c.GetUntilRegister():
+	case !isValidPlan(tx, c.GetPlan(), c.GetTargets()) || len(c.GetPlan()) == 0 || j.Worker != "" || c.GetIncarnation() != 0 || c.GetUntilRegister():
 		res.Code = wire.Code_BAD_REQUEST
 	case other >= 0: // two plans at once would undo each other
 		res.Code, res.Job = wire.Code_JOB_ACTIVE, open[other]
@@ -113,12 +113,12 @@ const plannedMoveBytes = 24
 
 // isValidPlan reports whether a command's list of moves is well formed and within the limits. Each move must name its
 // target by an index into targets. The moves must be sorted by session id, which also rules out duplicates.
-func isValidPlan(moves []*wire.PlannedMove, targets []*wire.Owner) bool {
+func isValidPlan(tx *state.Tx, moves []*wire.PlannedMove, targets []*wire.Owner) bool {
 	size := 0
 	for i, m := range moves {
 		size += len(m.GetSession()) + plannedMoveBytes
 		isOutOfOrder := i > 0 && m.GetSession() <= moves[i-1].GetSession()
-		if state.CheckSessionID(m.GetSession()) != wire.Code_OK || int(m.GetTo()) >= len(targets) || isOutOfOrder {
+		if tx.CheckSessionID(m.GetSession()) != wire.Code_OK || int(m.GetTo()) >= len(targets) || isOutOfOrder {
 			return false
 		}
 	}

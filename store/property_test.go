@@ -47,7 +47,7 @@ func newGenerator(t *rapid.T) *generator {
 	g := &generator{t: t, s: newTestStore(), replica: newTestStore(), twin: newTwin()}
 	disk := rapid.SampledFrom([]uint64{1 << 31, 450 * wire.PushHistoryDivisor, 3 * (wire.SessionBytesFixed + 600)}).Draw(t, "disk budget")
 	g.apply(&wire.Command{Kind: &wire.Command_InitCluster{InitCluster: &wire.InitCluster{
-		ClusterId: []byte("c"), RedisBudget: 1 << 30, DiskBudget: disk, FeatureLevel: wire.OldestLevel,
+		ClusterId: []byte("c"), RedisBudget: 1 << 30, DiskBudget: disk, FeatureLevel: wire.OldestPeerLevel,
 	}}}, registerCmd("w1", "a", 0), registerCmd("w2", "b", 0), registerCmd("w3", "c", 0))
 	return g
 }

@@ -26,7 +26,7 @@ func (p *writePlan) checkSpace(tx *state.Tx, s *state.Session, c *wire.Write, de
 		p.overdraft = true
 		return wire.Code_OK
 	}
-	p.overdraft = c.Record() != nil && deletesOnly(c) && tx.IsShareFull(s.FirstEpoch, c.Record()) // see resolveKey
+	p.overdraft = c.Record() != nil && freesSpace(tx, c) && tx.IsShareFull(s.FirstEpoch, c.Record()) // see resolveKey
 	return code
 }
 
@@ -72,7 +72,7 @@ func (p *writePlan) isPaidByExpiry(tx *state.Tx, s *state.Session, c *wire.Write
 // fit closingAllowance.
 func isDeletion(tx *state.Tx, c *wire.Write) bool {
 	switch {
-	case deletesOnly(c):
+	case freesSpace(tx, c):
 		return true
 	case c.GetClose():
 		return fitsClosingAllowance(tx, c)
@@ -99,6 +99,11 @@ func opensReceiver(tx *state.Tx, c *wire.Write) bool {
 	return slices.ContainsFunc(c.GetSends(), func(m *wire.Message) bool {
 		return m.GetOpen() != nil && !tx.HasSession(m.GetTo()) && tx.MissingSessionCode(m.GetTo()) != wire.Code_OTHER_CELL
 	})
+}
+
+// freesSpace reports whether the Write only deletes, and does not give its session a user, which adds an entry to an index.
+func freesSpace(tx *state.Tx, c *wire.Write) bool {
+	return deletesOnly(c) && userAtLevel5(tx, c.GetAttributes()) == ""
 }
 
 // deletesOnly reports whether the Write only deletes keys, items, its listing, or its session.

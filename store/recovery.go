@@ -91,7 +91,7 @@ func (s *Store) RecoverAsNewCluster(b Recovery) error {
 	tx.RaiseEpochs(next + state.EpochLeap)
 	tx.UpdateCluster(func(row *wire.ClusterRow) {
 		row.ClusterId = b.ClusterID
-		row.FeatureLevel = max(row.FeatureLevel, wire.OldestLevel)
+		row.FeatureLevel = max(row.FeatureLevel, wire.OldestPeerLevel)
 		row.RedisBudget = cmp.Or(b.RedisBudget, row.RedisBudget)
 		row.DiskBudget = cmp.Or(b.DiskBudget, row.DiskBudget)
 		row.VoterConfig, row.Voters, row.AssignAfterUs = b.Index, []string{b.Voter}, state.SaturatingAdd(tx.TimeUS(), leaseWaitUS)

@@ -21,7 +21,7 @@ func init() {
 // the reason.
 func findSession(tx *state.Tx, id string, res *wire.Result) *state.Session {
 	s := findStoredSession(tx, id, res)
-	if s != nil && tx.IsPastDeadline(s) {
+	if s != nil && tx.CountsAsExpired(s) {
 		res.Code = wire.Code_SESSION_EXPIRED
 		return nil
 	}

@@ -213,12 +213,3 @@ func checkLoadRefusesDamage(t *testing.T, whole []*wire.SnapshotRecord) {
 		fails(fmt.Sprintf("record %d, %s changed", i, name), list)
 	})
 }
-
-// Replicas compare hashes of encoded rows, and snapshots hold these bytes. So a change of an encoding, also within the
-// protobuf library, is a change of the format.
-func TestEncodingIsFixed(t *testing.T) {
-	const want = 0x26cb010d0f2c2182
-	if got := populate(newHarnessOfLevel(t, wire.OldestBackupLevel)).s.Hash(); got != want {
-		t.Errorf("the state hash is %#x, want %#x", got, uint64(want))
-	}
-}

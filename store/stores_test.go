@@ -23,6 +23,7 @@ type testStore struct {
 	second       *Store
 	secondEngine *storetest.Engine
 	reopenFrom   uint64 // an index; it spaces out the openings while they read many rows
+	recorder     recorder
 }
 
 // watchedEngine counts the changes of all entries but totals and progress.
@@ -81,7 +82,9 @@ func load(t fataler, list []*wire.SnapshotRecord) *testStore {
 func (s *testStore) version() [2]uint64 { return [2]uint64{s.engine.changes, s.Epochs()} }
 
 func (s *testStore) Apply(index uint64, e *wire.Entry) ([]*wire.Result, []state.Event) {
+	s.recorder.beforeStep(s.Store)
 	results, events := s.Store.Apply(index, e)
+	s.recorder.afterStep(s.Store, e, results, nil)
 	others, otherEvents := results, []state.Event(nil)
 	if index%4 == 0 {
 		otherEvents = s.second.ApplyWithoutResults(index, e)
@@ -97,6 +100,8 @@ func (s *testStore) Apply(index uint64, e *wire.Entry) ([]*wire.Result, []state.
 
 func (s *testStore) SetVoters(index uint64, voters []string) []state.Event {
 	defer s.compareEngines()
+	s.recorder.beforeStep(s.Store)
+	defer s.recorder.afterStep(s.Store, nil, nil, voters)
 	s.second.SetVoters(index, voters)
 	return s.Store.SetVoters(index, voters)
 }

@@ -57,7 +57,8 @@ func applySyncTime(tx *state.Tx, c *wire.SyncTime, res *wire.Result) {
 			res.TimeUs = tx.TimeUS()
 			tx.Emit(state.Event{Kind: state.EventTimeJumped})
 		}
-		if c.GetDecision() == wire.JumpDecision_JUMP_DECISION_DISMISS && gapUS >= wire.TimeJumpMin.Microseconds() {
+		isDismissed := c.GetDecision() == wire.JumpDecision_JUMP_DECISION_DISMISS && !tx.IsAtLevel5() // there it means ADJUST
+		if isDismissed && gapUS >= wire.TimeJumpMin.Microseconds() {
 			shortenTokens(tx, uint64(gapUS))
 		}
 		reconcileArchiveClock(tx, report)

@@ -9,30 +9,36 @@ import "errors"
 const (
 	// FeatureLevel is the highest feature level that this build can read.
 	FeatureLevel = 7
-	// OldestLevel is the lowest feature level that this build can read. The code for lower levels is gone, so this build
-	// would apply their log entries with other results.
-	OldestLevel = 6
-	// OldestBackupLevel is the lowest feature level of a full backup that this build can restore. Such a backup has rows
-	// and no log entries, and rows only grow.
-	OldestBackupLevel = 5
+	// OldestPeerLevel is the feature level of the former release, whose nodes can run beside this build. A cluster of a lower
+	// level rises to it without an operator, and so does a restored cluster.
+	OldestPeerLevel = 6
+	// OldestLevel is the lowest feature level of the files that this build opens: data directories, backups and their logs.
+	// It never rises, so the rules of each level from it on stay in the code.
+	OldestLevel = 5
 )
 
-// ErrLevelTooOld is wrapped by the errors of CheckOldestLevel.
+// ErrLevelTooOld is wrapped by the errors of CheckOldestLevel and CheckPeerLevel.
 var ErrLevelTooOld = errors.New("too old for this build")
 
 // CheckOldestLevel returns WRONG_VERSION if level is below OldestLevel. subject names what has the level, such as
-// "the backup". It accepts level 0, which a node has until it belongs to a cluster.
+// "the backup".
 func CheckOldestLevel(subject string, level uint32) error {
-	if level == 0 || level >= OldestLevel {
+	return checkLevelFrom(OldestLevel, level, subject, "use the release that wrote it")
+}
+
+// CheckPeerLevel returns WRONG_VERSION if a running cluster reports a level below OldestPeerLevel.
+func CheckPeerLevel(level uint32) error {
+	return checkLevelFrom(OldestPeerLevel, level, "the cluster", "stop all its nodes, and then start them with this build")
+}
+
+// checkLevelFrom accepts level 0, which a node has until it belongs to a cluster.
+func checkLevelFrom(oldest, level uint32, subject, advice string) error {
+	if level == 0 || level >= oldest {
 		return nil
-	}
-	advice := "use the release that wrote it"
-	if level >= OldestBackupLevel {
-		advice = "stop your clients, run `baton snapshot save` with the release that wrote it, and restore that file with this build"
 	}
 	return Errorf(
 		Code_WRONG_VERSION,
 		"%s has feature level %d, which is %w (the oldest supported level is %d): %s",
-		subject, level, ErrLevelTooOld, OldestLevel, advice,
+		subject, level, ErrLevelTooOld, oldest, advice,
 	)
 }

@@ -32,6 +32,10 @@ func (tx *Tx) UpdateCluster(change func(*wire.ClusterRow)) {
 // wire.FeatureLevel.
 func (r *Reader) FeatureLevel() uint32 { return r.cluster.GetFeatureLevel() }
 
+// IsAtLevel5 reports whether commands must follow the rules of release 0.6. Its data directories and continuous backups hold
+// log entries, which must give the results and the state that they gave then (S17).
+func (r *Reader) IsAtLevel5() bool { return r.FeatureLevel() == 5 }
+
 // Voters returns the log index of the current voter configuration, or 0, and the sorted ids of its voters.
 func (r *Reader) Voters() (config uint64, voters []string) {
 	return r.cluster.GetVoterConfig(), r.cluster.GetVoters()

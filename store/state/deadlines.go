@@ -26,6 +26,10 @@ func (r *Reader) HasPassed(deadlineUS, nowUS uint64) bool {
 // IsPastDeadline reports whether a session only waits for the command Expire, because its deadline has passed (S16).
 func (r *Reader) IsPastDeadline(s *Session) bool { return r.HasPassed(s.DeadlineUS, r.TimeUS()) }
 
+// CountsAsExpired reports whether commands treat a session as gone, because its deadline has passed (S16). At level 5 it
+// exists until Expire ends it.
+func (r *Reader) CountsAsExpired(s *Session) bool { return r.IsPastDeadline(s) && !r.IsAtLevel5() }
+
 // SessionsPastDeadline returns up to limit sessions whose deadline had passed at the log time byUS, the earliest first.
 func (r *Reader) SessionsPastDeadline(byUS uint64, limit int) []Summary {
 	return r.summaries(idsUntil(r, sessionsByDeadline, table.Range{}, r.unixAt(byUS), limit))

@@ -45,9 +45,9 @@ func (r *Reader) IsRecovering() bool { return r.AwaitsFormerClusterLeases() || r
 // Once it is true, it stays true. A cell without Redis keys, logins and writes of sleeping sessions' keys is spared the wait.
 func (r *Reader) UsesLeaderLease() bool { return r.cluster.GetHasUnownedWrites() || r.HasKeyWriters() }
 
-// NoteUnownedWrite makes UsesLeaderLease true.
+// NoteUnownedWrite makes UsesLeaderLease true, from level 6 on.
 func (tx *Tx) NoteUnownedWrite() {
-	if !tx.cluster.GetHasUnownedWrites() {
+	if !tx.cluster.GetHasUnownedWrites() && !tx.IsAtLevel5() {
 		tx.UpdateCluster(func(row *wire.ClusterRow) { row.HasUnownedWrites = true })
 	}
 }

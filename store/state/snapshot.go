@@ -143,7 +143,7 @@ func visitRecords(
 				wire.FeatureLevel,
 			)
 		case n == 0:
-			if err := wire.CheckOldestLevel("the backup", level); err != nil && level < wire.OldestBackupLevel {
+			if err := wire.CheckOldestLevel("the backup", level); err != nil {
 				return nil, nil, err
 			}
 			begin = rec.GetBegin()
