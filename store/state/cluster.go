@@ -20,12 +20,13 @@ var clusterTable = table.Declare(&table.Table[wire.ClusterRow]{
 func (r *Reader) Cluster() *wire.ClusterRow { return r.cluster }
 
 // UpdateCluster calls change with a copy of the row that Cluster returns, and stores the copy. Readers that hold the
-// former row are not affected.
+// former row are not affected. A rise of the feature level builds the indexes and sums of that level.
 func (tx *Tx) UpdateCluster(change func(*wire.ClusterRow)) {
 	next := proto.CloneOf(tx.cluster)
 	change(next)
 	tx.cluster = next
 	clusterTable.Put(tx, next)
+	tx.tables.RaiseLevel(next.GetFeatureLevel())
 }
 
 // FeatureLevel returns the cluster's feature level: the version of the log's commands and rules that is in use. See

@@ -163,7 +163,9 @@ func (m *Machine) loadRecord(rows *table.Loader, rec *wire.SnapshotRecord) error
 			return wire.Errorf(wire.Code_WRONG_VERSION, "%v", err)
 		}
 		return err
-	case *wire.SnapshotRecord_Begin, *wire.SnapshotRecord_End:
+	case *wire.SnapshotRecord_Begin:
+		m.tx.tables.SetLevel(k.Begin.GetFeatureLevel())
+	case *wire.SnapshotRecord_End:
 	case nil:
 		return wire.Errorf(wire.Code_WRONG_VERSION, "unknown kind of record")
 	default:

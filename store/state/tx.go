@@ -105,6 +105,7 @@ func open(tables *table.Tx, keys *keyspace.Table) *Machine {
 	m.tx = Tx{Reader: m.reader, Writable: tables, hasVoidRows: true}
 	m.tx.Readable, m.tx.editing = tables.Reader(), map[string]*Session{}
 	m.readResident()
+	tables.SetLevel(m.reader.FeatureLevel())
 	return m
 }
 

@@ -148,7 +148,7 @@ func (t *schema) audit(a *audit, in *Space, sum *tally, key, value []byte, index
 	}
 	sum.add(key, value, t.charge(v))
 	if indexed {
-		a.list = t.in(in).derive(a.list, key[1:], v)
+		a.list = t.in(in).derive(a.list, a.r.totals.level, key[1:], v)
 		list := a.list
 		for range t.indexes {
 			a.expectEntry(list.cutKey(), in)

@@ -44,10 +44,14 @@ func (r *decodedRow) bytes() int { return 2*r.size + decodedOverheadBytes }
 // add caches a row under its engine key. If the cache is full, add empties it first.
 func (d *decodedRows) add(key Key, r *decodedRow) {
 	if d.bytes > d.bytesMax {
-		clear(d.byKey)
-		d.bytes = 0
+		d.empty()
 	}
 	d.byKey[string(key)], d.bytes = r, d.bytes+r.bytes()
+}
+
+func (d *decodedRows) empty() {
+	clear(d.byKey)
+	d.bytes = 0
 }
 
 func (d *decodedRows) drop(key Key) {
@@ -73,7 +77,7 @@ func (t *schema) edit(tx *Tx, key Key) any {
 		return nil
 	}
 	v := t.mustDecode(&tx.coder, tx.fullKey[1:], value)
-	tx.derived[0] = p.derive(tx.derived[0], tx.fullKey[1:], v)
+	tx.derived[0] = p.derive(tx.derived[0], tx.r.totals.level, tx.fullKey[1:], v)
 	hash := hashRow(tx.fullKey, HashValue(value))
 	tx.decoded.add(tx.fullKey, &decodedRow{v, len(value), t.charge(v), hash, slices.Clone(tx.derived[0])})
 	return v
@@ -105,7 +109,7 @@ func (t *schema) putDecoded(tx *Tx, v any) bool {
 	tx.engine.Set(tx.fullKey, value)
 	tx.r.totals.addHashed(r.hash, -r.charge)
 	tx.r.totals.addHashed(hash, charge)
-	tx.derived[0] = t.in(nil).derive(tx.derived[0], tx.fullKey[1:], v)
+	tx.derived[0] = t.in(nil).derive(tx.derived[0], tx.r.totals.level, tx.fullKey[1:], v)
 	t.in(nil).updateDerived(tx, r.derived, tx.derived[0])
 	if !t.hot(v) {
 		tx.decoded.drop(tx.fullKey)
