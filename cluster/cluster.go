@@ -106,9 +106,10 @@ func Open(ctx context.Context, config Config) (*Cluster, error) {
 		return nil, err
 	}
 	c.keyspace = keyread.New(keyread.Config{View: c.fsm.View, Peers: cfg.Peers, Clock: cfg.Clock, CallTimeout: cfg.Timings.Call})
+	c.Levels = &Levels{cfg: &c.cfg, record: c.record, view: c.fsm.View, hashAt: c.fsm.HashAt}
 	c.group = group.New(c.groupConfig(), machine{c.fsm})
 	c.ctx = c.group.Context()
-	c.Levels = &Levels{cfg: &c.cfg, record: c.record, group: c.group, view: c.fsm.View}
+	c.Levels.group = c.group
 	c.timeKeeper = &timeKeeper{
 		self:         cfg.ID,
 		group:        c.group,
@@ -120,6 +121,7 @@ func Open(ctx context.Context, config Config) (*Cluster, error) {
 	}
 	c.group.WhileLeader(c.timeKeeper.run)
 	c.group.WhileLeader(c.riseToPeerLevel)
+	c.group.WhileLeader(c.Levels.completeIfBegun)
 	c.fsm.Subscribe(c.onApplied)
 	if err := c.openGroup(); err != nil {
 		return nil, err
@@ -206,6 +208,7 @@ func (c *Cluster) groupConfig() group.Config {
 		LogLimits:        cfg.log,
 		DiskSpace:        cfg.DiskSpace,
 		Screen:           diskspace.NewThrottle(c.fsm.View, cfg.Clock).Screen,
+		CheckLevel:       c.Levels.checkCommands,
 		ConfirmedReads:   cfg.ConfirmedReads,
 		BeforeApply:      cfg.BeforeApply,
 		TargetVoters:     cfg.TargetVoters,
@@ -354,7 +357,7 @@ func (c *Config) newClusterEntry() ([]*wire.Command, error) {
 		return nil, err
 	}
 	cmds := []*wire.Command{{Kind: &wire.Command_InitCluster{InitCluster: &wire.InitCluster{
-		ClusterId: id, RedisBudget: c.RedisBudget, DiskBudget: c.DiskBudget, FeatureLevel: wire.FeatureLevel,
+		ClusterId: id, RedisBudget: c.RedisBudget, DiskBudget: c.DiskBudget, FeatureLevel: cmp.Or(c.level, wire.FeatureLevel),
 		LeaseUs: uint64(c.Lease / time.Microsecond),
 	}}}}
 	quota := wire.DefaultIdentityQuota(cmp.Or(c.DiskBudget, wire.DiskBudgetDefault))

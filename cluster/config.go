@@ -126,6 +126,8 @@ type Config struct {
 	OnFatal func(error)
 
 	targetGiven bool // TargetVoters was set explicitly
+	// level is the feature level of a new cluster, or 0 for that of this build. Only tests set it.
+	level uint32
 	// log decides when a snapshot is taken, and how much of the Raft log is kept. withDefaults sets it.
 	log group.LogLimits
 }

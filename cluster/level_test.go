@@ -34,14 +34,15 @@ func TestLevels(t *testing.T) {
 		t.Errorf("joining a cluster below the oldest level: %v", err)
 	}
 
+	var r Readiness
 	dead := others[0]
 	dead.close()
 	rig.Eventually(t, "no other change of the servers", func() bool {
-		_, _, err = leader.c.Levels.Finalize(ctx)
+		r, err = leader.c.Levels.Check(ctx)
 		return wire.CodeOf(err) != wire.Code_CHANGE_UNDER_WAY
 	})
-	if wire.CodeOf(err) != wire.Code_UNAVAILABLE || !strings.Contains(err.Error(), dead.id.ID) {
-		t.Errorf("finalizing without a server: %v", err)
+	if err != nil || r.Obstacle == nil || r.Obstacle.Code != wire.Code_UNAVAILABLE || !strings.Contains(r.Obstacle.Message, dead.id.ID) {
+		t.Errorf("finalizing without a server: %+v, %v", r, err)
 	}
 
 	record, err := datadir.OpenRecord(dead.dir)

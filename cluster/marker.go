@@ -16,14 +16,8 @@ var methodMarker = peer.Method[*wire.MarkerReq, *wire.MarkerResp]{Name: "marker"
 // Propose submits commands to the Raft log without blocking, and calls done once, with one result for each command or
 // with an error. See [group.Group.Propose] for the order, the retries and the errors.
 //
-// Propose adds two rules. If a command needs a higher feature level than the cluster has, the proposal fails with
-// UPGRADE_NOT_FINAL. And if the only command is a ReadMarker, which changes nothing, the leader answers it without a
-// log entry where possible.
+// If the only command is a ReadMarker, which changes nothing, the leader answers it without a log entry where possible.
 func (c *Cluster) Propose(cmds []*wire.Command, done func([]*wire.Result, error)) {
-	if err := c.Levels.checkCommands(cmds); err != nil {
-		go done(nil, err) // the caller may hold a lock that done needs
-		return
-	}
 	if len(cmds) == 1 && cmds[0].GetReadMarker() != nil {
 		c.proposeMarker(cmds, done)
 		return

@@ -300,7 +300,11 @@ func (k *timeKeeper) check(readings clockReadings, commit commitFunc) error {
 	}
 	report.isTrusted = k.trustsClocks
 	k.view(func(s *state.Reader) { report.entryTimeUS = s.EntryTimeUS() })
-	if err := k.commitPlan(commit, planSyncTime(recorded, report)); err != nil {
+	switch err := k.commitPlan(commit, planSyncTime(recorded, report)); {
+	case wire.CodeOf(err) == wire.Code_UPGRADE_NOT_FINAL: // a new leader would repeat it for ever, and never serve
+		k.log.Error("the voters' time is not recorded, so deadlines may end late", "err", err)
+		return nil
+	case err != nil:
 		return err
 	}
 	k.view(func(s *state.Reader) { k.sinceUS = s.TimeUS() })

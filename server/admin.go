@@ -16,6 +16,7 @@ import (
 	"github.com/baton-cluster/baton/server/internal/access"
 	"github.com/baton-cluster/baton/server/internal/history"
 	"github.com/baton-cluster/baton/server/internal/operator"
+	"github.com/baton-cluster/baton/server/upgradecheck"
 	"github.com/baton-cluster/baton/store/state"
 )
 
@@ -51,6 +52,7 @@ func (n *Node) openOperator(context.Context) error {
 		Director:          n.director,
 		Keys:              n.keys,
 		Levels:            n.cluster.Levels,
+		UpgradeRules:      upgradecheck.BuildRules,
 		Access:            n.access,
 		Logins:            n.logins,
 		Failures:          n.backend,

@@ -69,7 +69,12 @@ func (n *Node) listSessions(ctx context.Context, o listing.Options, user *wire.G
 }
 
 // callList requests a cell's part of a page.
-var callList = peer.Method[listing.Request, listing.CellPage]{Name: "cell.list", ServedBy: peer.NodeOfCell, Lane: peer.GatewayLane}
+var callList = peer.Method[listing.Request, listing.CellPage]{
+	Name:       "cell.list",
+	ServedBy:   peer.NodeOfCell,
+	Lane:       peer.GatewayLane,
+	HasOptions: true,
+}
 
 // listInAllCells returns the pages of all cells, this cell's first.
 func (n *Node) listInAllCells(ctx context.Context, r listing.Request) ([]listing.CellPage, error) {

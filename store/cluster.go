@@ -145,6 +145,9 @@ func applyRaiseLevel(tx *state.Tx, c *wire.RaiseLevel, res *wire.Result) {
 		res.Duplicate = true
 	default:
 		tx.UpdateCluster(func(row *wire.ClusterRow) { row.FeatureLevel = c.GetLevel() })
+		if c.GetLevel() >= 7 {
+			tx.PublishRecord(nil) // a cell that learns of the rise completes the upgrade by itself
+		}
 		tx.Emit(state.Event{Kind: state.EventCluster})
 	}
 }

@@ -82,6 +82,10 @@ type Config struct {
 	// log. It may replace elements of cmds, for example a large write by a copy without its data while disks are nearly
 	// full. The proposer of a replaced command gets the result of the replacement.
 	Screen func(cmds []*wire.Command)
+	// CheckLevel, if set, returns UPGRADE_NOT_FINAL if the cluster's feature level forbids one of the commands of a
+	// proposal or an entry. The leader calls it for each entry that it appends. The proposer calls it too, because the
+	// leader may run an older build, which cannot tell what is new.
+	CheckLevel func(cmds []*wire.Command) error
 	// OldestUnarchived, if set, returns the index of the oldest entry that the continuous backup has yet to upload, or
 	// math.MaxUint64 if the backup needs no entry. The log is not trimmed beyond that index, unless it would grow
 	// larger than it may for a lagging follower (see LogLimits.bytesKept).
@@ -116,6 +120,9 @@ func (cfg Config) withDefaults() Config {
 	}
 	if cfg.Screen == nil {
 		cfg.Screen = func([]*wire.Command) {}
+	}
+	if cfg.CheckLevel == nil {
+		cfg.CheckLevel = func([]*wire.Command) error { return nil }
 	}
 	if cfg.OldestUnarchived == nil {
 		cfg.OldestUnarchived = func() uint64 { return math.MaxUint64 }

@@ -55,11 +55,27 @@ func (g *Group) servePropose(ctx context.Context, req *wire.ProposeReq) (*wire.P
 			done(results, err)
 		}), r.term)
 	})
+	if wire.CodeOf(err) == wire.Code_UPGRADE_NOT_FINAL {
+		err = g.explainLevelRefusal(ctx, req.GetCommands())
+	}
 	if err != nil {
 		return nil, err
 	}
 	term, now := g.logTime.estimate()
 	return &wire.ProposeResp{Results: results, Term: term, TimeUs: now}, nil
+}
+
+// explainLevelRefusal returns the error for a follower whose batch the feature level has kept out of the log. It is RETRY
+// if the level has risen meanwhile: a follower can apply the rise before its leader does. Otherwise it is BAD_REQUEST,
+// because a follower of level 6 would repeat its batch for ever after UPGRADE_NOT_FINAL.
+func (g *Group) explainLevelRefusal(ctx context.Context, cmds []*wire.Command) error {
+	if err := g.Barrier(ctx); err != nil {
+		return err
+	}
+	if err := g.cfg.CheckLevel(cmds); err != nil {
+		return wire.Errorf(wire.Code_BAD_REQUEST, "%s", wire.AsError(err).Message)
+	}
+	return wire.Errorf(wire.Code_RETRY, "the feature level has just risen")
 }
 
 // senders is the leader's record of the followers that have forwarded batches in its term, by proposer.id. The leader

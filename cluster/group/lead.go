@@ -260,10 +260,13 @@ func (g *Group) commitBatch(b *batch) ([]*wire.Result, error) {
 }
 
 // commitEntry appends the commands to the log as one entry and returns the results
-// of applying them here. After NOT_LEADER, BAD_REQUEST or FRAME_TOO_LARGE
+// of applying them here. After NOT_LEADER, BAD_REQUEST, FRAME_TOO_LARGE or UPGRADE_NOT_FINAL
 // nothing was proposed. After any other error the outcome is unknown: the entry
 // may commit later.
 func (g *Group) commitEntry(r *Term, cmds []*wire.Command) ([]*wire.Result, error) {
+	if err := g.cfg.CheckLevel(cmds); err != nil {
+		return nil, err
+	}
 	data, err := g.fsm.Encode(&wire.Entry{
 		TimeUs:   r.LogTimeUS(g.cfg.Clock),
 		WallUs:   g.cfg.Clock.Wall().UnixMicro(),

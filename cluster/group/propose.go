@@ -16,7 +16,7 @@ import (
 // EntryBytesMax and EntryCommandsMax. They must not be modified afterwards.
 //
 // If the state machine refuses a command, its Result has a code. The errors are
-// OVERLOADED, FRAME_TOO_LARGE and BAD_REQUEST (nothing was proposed),
+// OVERLOADED, FRAME_TOO_LARGE, UPGRADE_NOT_FINAL and BAD_REQUEST (nothing was proposed),
 // SHUTTING_DOWN at Close (the outcome may be unknown), and REPLY_TOO_LARGE (the
 // command took effect, but its result is too large for the leader to send).
 // While there is no leader a proposal waits.
@@ -24,6 +24,10 @@ import (
 // Because of retries, a command may enter the log several times. No copy is applied after the copy whose result is
 // passed to done.
 func (g *Group) Propose(cmds []*wire.Command, done func([]*wire.Result, error)) {
+	if err := g.cfg.CheckLevel(cmds); err != nil {
+		g.prop.refuse(done, err)
+		return
+	}
 	g.prop.propose(cmds, g.cfg.Track(cmds, done), 0)
 }
 

@@ -113,10 +113,15 @@ func ErrNotLeader(leader string) *wire.Error {
 // NOT_LEADER.
 func (p *proposer) propose(cmds []*wire.Command, done func([]*wire.Result, error), forwardedTo uint64) {
 	if err := p.enqueueProposal(cmds, done, forwardedTo); err != nil {
-		tell := func() { done(nil, err) }
-		if !p.jobs.Go(tell) {
-			go tell() // the proposer has stopped, so Close does not wait for this goroutine
-		}
+		p.refuse(done, err)
+	}
+}
+
+// refuse passes err to done on another goroutine, because the caller may hold a lock that done needs.
+func (p *proposer) refuse(done func([]*wire.Result, error), err error) {
+	tell := func() { done(nil, err) }
+	if !p.jobs.Go(tell) {
+		go tell() // the proposer has stopped, so Close does not wait for this goroutine
 	}
 }
 
@@ -350,10 +355,10 @@ func (p *proposer) queueNoop() {
 }
 
 // isPermanentError reports whether a retry would fail too: the leader cannot read the
-// commands, or cannot send the result of a single command.
+// commands, must not append them, or cannot send the result of a single command.
 func isPermanentError(err error) bool {
 	switch wire.CodeOf(err) {
-	case wire.Code_BAD_REQUEST, wire.Code_FRAME_TOO_LARGE, wire.Code_REPLY_TOO_LARGE:
+	case wire.Code_BAD_REQUEST, wire.Code_FRAME_TOO_LARGE, wire.Code_REPLY_TOO_LARGE, wire.Code_UPGRADE_NOT_FINAL:
 		return true
 	}
 	return false

@@ -15,7 +15,7 @@ const (
 	RuleTrustedProxies = "trusted-proxies"
 )
 
-// AccessNames lists the names of all access rules. The store drops any other, so a change needs a feature level.
+// AccessNames lists the names of all access rules. The store drops any other, so CheckLevel withholds a new one.
 var AccessNames = []string{RuleAuth, RuleIssuer, RuleAudience, RuleUserClaim, RuleWebOrigins, RuleTrustedProxies}
 
 // NewAccessRules returns the rules for checked values, which are keyed by name, or nil if there are none.

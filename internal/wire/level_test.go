@@ -1,7 +1,6 @@
 package wire
 
 import (
-	"cmp"
 	"fmt"
 	"maps"
 	"os"
@@ -20,6 +19,10 @@ func describeField(f protoreflect.FieldDescriptor) string {
 	return fmt.Sprintf("%s.%d %s %s\n", f.Parent().Name(), f.Number(), f.Cardinality(), f.Kind())
 }
 
+func describeValue(v protoreflect.EnumValueDescriptor) string {
+	return fmt.Sprintf("%s.%d %s\n", v.Parent().Name(), v.Number(), v.Name())
+}
+
 // scope is a file or a message.
 type scope interface {
 	Messages() protoreflect.MessageDescriptors
@@ -31,7 +34,7 @@ func collectFormats(s scope, into map[string]bool) {
 	for i := range s.Enums().Len() {
 		e := s.Enums().Get(i)
 		for j := range e.Values().Len() {
-			into[fmt.Sprintf("%s.%d %s\n", e.Name(), e.Values().Get(j).Number(), e.Values().Get(j).Name())] = true
+			into[describeValue(e.Values().Get(j))] = true
 		}
 	}
 	for i := range s.Messages().Len() {
@@ -43,7 +46,7 @@ func collectFormats(s scope, into map[string]bool) {
 	}
 }
 
-// collectUnleveledFields adds the fields below a message that need no higher level than OldestLevel. It leaves out new
+// collectUnleveledFields adds the fields and the values of enums below a message that have no level. It leaves out new
 // commands, whose levels package store checks.
 func collectUnleveledFields(m protoreflect.MessageDescriptor, released []string, into map[string]bool) {
 	for i := range m.Fields().Len() {
@@ -53,6 +56,11 @@ func collectUnleveledFields(m protoreflect.MessageDescriptor, released []string,
 			into[line] = true
 			if f.Message() != nil {
 				collectUnleveledFields(f.Message(), released, into)
+			}
+			for i := 0; f.Enum() != nil && i < f.Enum().Values().Len(); i++ {
+				if v := f.Enum().Values().Get(i); fieldLevels[v.FullName()] == 0 {
+					into[describeValue(v)] = true
+				}
 			}
 		}
 	}
@@ -78,11 +86,8 @@ func TestFormatsOnlyGrow(t *testing.T) {
 		}
 	}
 	isRecording := os.Getenv("WRITE_GOLDEN") != ""
-	if isRecording && OldestLevel == FeatureLevel {
-		clear(logged) // a release that reads only its own level never withholds a field
-	}
 	for line := range logged {
-		t.Errorf("add this new field to fieldLevels: %s", line)
+		t.Errorf("add this new field or value to fieldLevels: %s", line)
 	}
 	if isRecording && !t.Failed() {
 		recordFormats(t, today)
@@ -92,17 +97,5 @@ func TestFormatsOnlyGrow(t *testing.T) {
 func recordFormats(t *testing.T, formats map[string]bool) {
 	if err := os.WriteFile(releasedFile, []byte(strings.Join(slices.Sorted(maps.Keys(formats)), "")), 0o644); err != nil {
 		t.Fatal(err)
-	}
-}
-
-func TestCheckLevel(t *testing.T) {
-	fieldLevels["baton.wire.v1.Change.delete"] = 2
-	defer delete(fieldLevels, "baton.wire.v1.Change.delete")
-	write := func(c *Change) *Command { return &Command{Kind: &Command_Write{Write: &Write{Changes: []*Change{c}}}} }
-	if err := CheckLevel(write(&Change{Delete: true}), 1); CodeOf(err) != Code_UPGRADE_NOT_FINAL {
-		t.Errorf("a field of the next level: %v", err)
-	}
-	if err := cmp.Or(CheckLevel(write(&Change{Delete: true}), 2), CheckLevel(write(&Change{Key: "k"}), 1)); err != nil {
-		t.Error(err)
 	}
 }

@@ -78,7 +78,8 @@ type PeerHello struct {
 	Cell      string                 `protobuf:"bytes,510,opt,name=cell,proto3" json:"cell,omitempty"`                // name of the sender's cell; empty: the first
 	LogId     []byte                 `protobuf:"bytes,511,opt,name=log_id,json=logId,proto3" json:"log_id,omitempty"` // as in CellRow; known together with cluster_id
 	// On a raft connection: the client opens an append stream.
-	AppendStream  bool `protobuf:"varint,20,opt,name=append_stream,json=appendStream,proto3" json:"append_stream,omitempty"`
+	AppendStream  bool   `protobuf:"varint,20,opt,name=append_stream,json=appendStream,proto3" json:"append_stream,omitempty"`
+	Level         uint32 `protobuf:"varint,700,opt,name=level,proto3" json:"level,omitempty"` // the feature level of the sender's build; 0 before level 7, and on a raft connection
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -162,6 +163,13 @@ func (x *PeerHello) GetAppendStream() bool {
 		return x.AppendStream
 	}
 	return false
+}
+
+func (x *PeerHello) GetLevel() uint32 {
+	if x != nil {
+		return x.Level
+	}
+	return 0
 }
 
 // TunnelOpen is the first frame of a relayed stream on the management port.
@@ -4286,7 +4294,8 @@ func (x *KeyQueryResp) GetAnswers() []*KeyAnswer {
 // LevelReq requests the feature level of a node's build.
 type LevelReq struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Prepare       uint32                 `protobuf:"varint,1,opt,name=prepare,proto3" json:"prepare,omitempty"` // if not 0, the server records that its log may get entries of this level
+	Prepare       uint32                 `protobuf:"varint,1,opt,name=prepare,proto3" json:"prepare,omitempty"`                      // if not 0, the server records that its log may get entries of this level
+	HashIndex     uint64                 `protobuf:"varint,2,opt,name=hash_index,json=hashIndex,proto3" json:"hash_index,omitempty"` // if not 0, the server waits until it has applied this index, and returns its hash there
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4323,10 +4332,19 @@ func (x *LevelReq) GetPrepare() uint32 {
 	return 0
 }
 
+func (x *LevelReq) GetHashIndex() uint64 {
+	if x != nil {
+		return x.HashIndex
+	}
+	return 0
+}
+
 type LevelResp struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Level         uint32                 `protobuf:"varint,1,opt,name=level,proto3" json:"level,omitempty"`
+	Level         uint32                 `protobuf:"varint,1,opt,name=level,proto3" json:"level,omitempty"` // of the server's build
 	Node          string                 `protobuf:"bytes,2,opt,name=node,proto3" json:"node,omitempty"`
+	Prepared      uint32                 `protobuf:"varint,3,opt,name=prepared,proto3" json:"prepared,omitempty"` // the level that its data directory records
+	Hash          *uint64                `protobuf:"varint,4,opt,name=hash,proto3,oneof" json:"hash,omitempty"`   // absent if the server does not have the index, or no longer knows its hash
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4368,6 +4386,20 @@ func (x *LevelResp) GetNode() string {
 		return x.Node
 	}
 	return ""
+}
+
+func (x *LevelResp) GetPrepared() uint32 {
+	if x != nil {
+		return x.Prepared
+	}
+	return 0
+}
+
+func (x *LevelResp) GetHash() uint64 {
+	if x != nil && x.Hash != nil {
+		return *x.Hash
+	}
+	return 0
 }
 
 // CallReq is a request to a session's owner from the application on a node. One of calls,
@@ -4848,7 +4880,7 @@ var File_wire_peer_proto protoreflect.FileDescriptor
 
 const file_wire_peer_proto_rawDesc = "" +
 	"\n" +
-	"\x0fwire/peer.proto\x12\rbaton.wire.v1\x1a\x11wire/client.proto\x1a\x0fwire/code.proto\x1a\x0ewire/log.proto\"\xf3\x01\n" +
+	"\x0fwire/peer.proto\x12\rbaton.wire.v1\x1a\x11wire/client.proto\x1a\x0fwire/code.proto\x1a\x0ewire/log.proto\"\x8a\x02\n" +
 	"\tPeerHello\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\rR\aversion\x12\x1d\n" +
 	"\n" +
@@ -4858,7 +4890,8 @@ const file_wire_peer_proto_rawDesc = "" +
 	"\amessage\x18\x05 \x01(\tR\amessage\x12\x13\n" +
 	"\x04cell\x18\xfe\x03 \x01(\tR\x04cell\x12\x16\n" +
 	"\x06log_id\x18\xff\x03 \x01(\fR\x05logId\x12#\n" +
-	"\rappend_stream\x18\x14 \x01(\bR\fappendStream\"9\n" +
+	"\rappend_stream\x18\x14 \x01(\bR\fappendStream\x12\x15\n" +
+	"\x05level\x18\xbc\x05 \x01(\rR\x05level\"9\n" +
 	"\n" +
 	"TunnelOpen\x12\x17\n" +
 	"\apass_to\x18\x01 \x01(\tR\x06passTo\x12\x12\n" +
@@ -5212,12 +5245,17 @@ const file_wire_peer_proto_rawDesc = "" +
 	"\x06answer\x18\x01 \x01(\v2\x18.baton.wire.v1.KeyAnswerR\x06answer\x12\x14\n" +
 	"\x05paced\x18\x02 \x01(\bR\x05paced\"B\n" +
 	"\fKeyQueryResp\x122\n" +
-	"\aanswers\x18\x01 \x03(\v2\x18.baton.wire.v1.KeyAnswerR\aanswers\"$\n" +
+	"\aanswers\x18\x01 \x03(\v2\x18.baton.wire.v1.KeyAnswerR\aanswers\"C\n" +
 	"\bLevelReq\x12\x18\n" +
-	"\aprepare\x18\x01 \x01(\rR\aprepare\"5\n" +
+	"\aprepare\x18\x01 \x01(\rR\aprepare\x12\x1d\n" +
+	"\n" +
+	"hash_index\x18\x02 \x01(\x04R\thashIndex\"s\n" +
 	"\tLevelResp\x12\x14\n" +
 	"\x05level\x18\x01 \x01(\rR\x05level\x12\x12\n" +
-	"\x04node\x18\x02 \x01(\tR\x04node\"\xca\x02\n" +
+	"\x04node\x18\x02 \x01(\tR\x04node\x12\x1a\n" +
+	"\bprepared\x18\x03 \x01(\rR\bprepared\x12\x17\n" +
+	"\x04hash\x18\x04 \x01(\x04H\x00R\x04hash\x88\x01\x01B\a\n" +
+	"\x05_hash\"\xca\x02\n" +
 	"\aCallReq\x12\x18\n" +
 	"\asession\x18\x01 \x01(\tR\asession\x12 \n" +
 	"\vincarnation\x18\x02 \x01(\x04R\vincarnation\x12-\n" +
@@ -5453,6 +5491,7 @@ func file_wire_peer_proto_init() {
 		(*PeerFrame_Cancel)(nil),
 	}
 	file_wire_peer_proto_msgTypes[17].OneofWrappers = []any{}
+	file_wire_peer_proto_msgTypes[69].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

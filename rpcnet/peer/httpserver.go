@@ -140,16 +140,23 @@ func ReadJSON(w http.ResponseWriter, r *http.Request, v any) error {
 		return wire.Errorf(wire.Code_FRAME_TOO_LARGE, "the request has more than %d bytes", tooLarge.Limit)
 	}
 	if err == nil && len(body) > 0 {
-		dec := json.NewDecoder(bytes.NewReader(body))
-		dec.DisallowUnknownFields()
-		if err = dec.Decode(v); err == nil && dec.More() {
-			err = errors.New("data after the JSON value")
-		}
+		err = UnmarshalStrictly(body, v)
 	}
 	if err != nil {
 		return wire.Errorf(wire.Code_BAD_REQUEST, "cannot decode the request: %v", err)
 	}
 	return nil
+}
+
+// UnmarshalStrictly is json.Unmarshal, except that an unknown field is an error.
+func UnmarshalStrictly(body []byte, v any) error {
+	dec := json.NewDecoder(bytes.NewReader(body))
+	dec.DisallowUnknownFields()
+	err := dec.Decode(v)
+	if err == nil && dec.More() {
+		err = errors.New("data after the JSON value")
+	}
+	return err
 }
 
 // WriteJSON sends v as a successful response.

@@ -20,6 +20,9 @@ type Method[Req, Resp any] struct {
 	// Immediate says that the handler never blocks. It then runs on the goroutine that reads the connection, so the
 	// method is served even while the lane is full of slow calls.
 	Immediate bool
+	// HasOptions says that the request is JSON, and carries what a user has asked for. A node then refuses a field that
+	// it does not know, because the request would do something else without it.
+	HasOptions bool
 }
 
 // Servers says which nodes serve a method.
@@ -80,7 +83,7 @@ func (m Method[Req, Resp]) Register(s *Services, fn func(context.Context, Req) (
 						return nil, err
 					}
 				}
-				req, err := decode[Req](body, m.ServedBy)
+				req, err := decode[Req](body, m.ServedBy, m.HasOptions)
 				if err != nil {
 					return nil, wire.Errorf(wire.Code_BAD_REQUEST, "cannot decode the request to %q: %v", m.Name, err)
 				}
@@ -88,7 +91,7 @@ func (m Method[Req, Resp]) Register(s *Services, fn func(context.Context, Req) (
 				if err != nil {
 					return nil, err
 				}
-				return encode(resp)
+				return encodeFor(CallerOf(ctx).level, resp)
 			},
 		},
 	)
@@ -98,7 +101,8 @@ func (m Method[Req, Resp]) Register(s *Services, fn func(context.Context, Req) (
 // connections. The deadline and the cancellation of ctx reach the other node.
 //
 // An error always has a *wire.Error in its chain. If the other node responded, it is that node's error.
-// Otherwise: OVERLOADED and FRAME_TOO_LARGE if nothing was sent; WRONG_CLUSTER, WRONG_VERSION or NOT_AUTHORISED
+// Otherwise: OVERLOADED, FRAME_TOO_LARGE and UPGRADE_NOT_FINAL if nothing was sent, the last because the other
+// node's build lacks a part of the request; WRONG_CLUSTER, WRONG_VERSION or NOT_AUTHORISED
 // if the handshake was rejected; DEADLINE_EXCEEDED if ctx's deadline passed; SHUTTING_DOWN after Close; and
 // UNAVAILABLE for all other failures. After DEADLINE_EXCEEDED and UNAVAILABLE the call may or may not have run.
 func (m Method[Req, Resp]) Call(ctx context.Context, p *Peers, addr string, req Req) (Resp, error) {
@@ -110,18 +114,11 @@ func (m Method[Req, Resp]) CallInCell(ctx context.Context, p *Peers, addr string
 	if m.ServedBy.namesCell() != (envelope != nil) {
 		return resp, wire.Errorf(wire.Code_INTERNAL, "%q was not sent as it is declared: a call to a cell needs package cells", m.Name)
 	}
-	body, err := encode(req)
-	if err == nil && envelope != nil {
-		envelope.Body = body
-		body, err = proto.Marshal(envelope)
-	}
+	body, err := p.call(ctx, route{addr, m.Lane}, m.Name, newRequest(m.Name, envelope, req))
 	if err != nil {
-		return resp, wire.Errorf(wire.Code_BAD_REQUEST, "cannot encode the request to %q: %v", m.Name, err)
-	}
-	if body, err = p.call(ctx, route{addr, m.Lane}, m.Name, body); err != nil {
 		return resp, err
 	}
-	decoded, err := decode[Resp](body, m.ServedBy)
+	decoded, err := decode[Resp](body, m.ServedBy, false)
 	if err != nil {
 		return resp, wire.Errorf(wire.Code_INTERNAL, "cannot decode the response to %q from %s: %v", m.Name, addr, err)
 	}
@@ -148,22 +145,34 @@ func (m Method[Req, Resp]) Via(p *Peers) func(context.Context, *wire.WorkerRow, 
 	}
 }
 
-func encode(v any) ([]byte, error) {
-	if msg, ok := v.(proto.Message); ok {
-		return proto.Marshal(msg)
+// newRequest returns the encoder of a request to a method. envelope is nil unless the call names a cell.
+func newRequest(method string, envelope *wire.CellCall, req any) requestFunc {
+	return func(level uint32) ([]byte, error) {
+		body, err := encodeRequest(level, method, req)
+		if err != nil || envelope == nil {
+			return body, err
+		}
+		envelope.Body = body
+		if body, err = proto.Marshal(envelope); err != nil {
+			return nil, wire.Errorf(wire.Code_BAD_REQUEST, "cannot encode the request to %q: %v", method, err)
+		}
+		return body, nil
 	}
-	return json.Marshal(v)
 }
 
 // decode drops the fields of newer builds from a call to a cell. They must not enter this cell's log, because the
-// state's hash would include them only after an upgrade.
-func decode[T any](body []byte, servedBy Servers) (T, error) {
+// state's hash would include them only after an upgrade. If isStrict is set, an unknown field in JSON is an error.
+func decode[T any](body []byte, servedBy Servers, isStrict bool) (T, error) {
 	var zero T
 	if msg, ok := any(zero).(proto.Message); ok {
 		msg = msg.ProtoReflect().New().Interface()
 		return msg.(T), proto.UnmarshalOptions{DiscardUnknown: servedBy.namesCell()}.Unmarshal(body, msg)
 	}
 	v := new(T)
-	err := json.Unmarshal(body, v)
+	unmarshal := json.Unmarshal
+	if isStrict {
+		unmarshal = UnmarshalStrictly
+	}
+	err := unmarshal(body, v)
 	return *v, err
 }

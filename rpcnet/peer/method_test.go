@@ -32,7 +32,7 @@ func TestFullLaneDelaysNoOther(t *testing.T) {
 		go func() { _, _ = slow.Call(t.Context(), p.client, p.addr, 0) }()
 		<-entered
 	}
-	_, err := p.client.call(t.Context(), route{addr: p.addr}, "echo", nil)
+	_, err := p.client.callRaw(t.Context(), route{addr: p.addr}, "echo", nil)
 	wantCode(t, err, wire.Code_OK)
 }
 

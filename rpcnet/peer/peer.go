@@ -2,6 +2,7 @@ package peer
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -91,6 +92,7 @@ type Config struct {
 	CallsMax int
 
 	keepalive time.Duration // tests only
+	level     uint32        // tests only: replaces the feature level in hellos
 }
 
 // Peers makes and serves calls, multiplexed over one connection for each
@@ -163,12 +165,19 @@ func New(cfg Config) *Peers {
 	return p
 }
 
-// call sends an encoded request, and returns the encoded response. See Method.Call.
-func (p *Peers) call(ctx context.Context, to route, method string, body []byte) ([]byte, error) {
+// requestFunc returns an encoded request for a node whose build has the given feature level.
+type requestFunc func(level uint32) ([]byte, error)
+
+// call sends a request, and returns the encoded response. See Method.Call.
+func (p *Peers) call(ctx context.Context, to route, method string, request requestFunc) ([]byte, error) {
 	// A pooled connection may have died. If that shows before anything is sent,
 	// retry once.
 	for attempt := 0; ; attempt++ {
 		conn, err := p.getConn(ctx, to, method)
+		if err != nil {
+			return nil, unsentError{err}
+		}
+		body, err := request(levelOf(conn.theirs))
 		if err != nil {
 			return nil, unsentError{err}
 		}
@@ -376,6 +385,7 @@ func (p *Peers) newHello() *wire.PeerHello {
 		LogId:     p.cfg.LogID(),
 		Cell:      p.cfg.Cell,
 		Node:      p.cfg.Self,
+		Level:     cmp.Or(p.cfg.level, wire.FeatureLevel),
 	}
 }
 

@@ -11,7 +11,7 @@ import (
 func TestForgottenConnection(t *testing.T) {
 	p := newPeerPair(t, nil)
 	defer p.close()
-	if _, err := p.client.call(t.Context(), route{addr: p.addr}, "echo", nil); err != nil {
+	if _, err := p.client.callRaw(t.Context(), route{addr: p.addr}, "echo", nil); err != nil {
 		t.Fatal(err)
 	}
 	p.client.mu.Lock()

@@ -39,6 +39,11 @@ func registerRaw(s *Services, method string, fn func(context.Context, []byte) ([
 	s.add(method, handler{servedBy: AnyNode, serve: fn})
 }
 
+// callRaw calls a method without a codec.
+func (p *Peers) callRaw(ctx context.Context, to route, method string, body []byte) ([]byte, error) {
+	return p.call(ctx, to, method, func(uint32) ([]byte, error) { return body, nil })
+}
+
 var methodFind = Method[*wire.FindReq, *wire.FindResp]{Name: "find", ServedBy: AnyNode}
 
 func newPeerPair(t testing.TB, edit func(server, client *Config)) *peerPair {
@@ -90,7 +95,7 @@ func TestCallsWithinACell(t *testing.T) {
 		own.Register(p.services, func(context.Context, int) (int, error) { return 0, nil })
 		_, err := own.Call(t.Context(), p.client, p.addr, 0)
 		wantCode(t, err, c.want)
-		_, err = p.client.call(t.Context(), route{addr: p.addr}, "echo", nil)
+		_, err = p.client.callRaw(t.Context(), route{addr: p.addr}, "echo", nil)
 		wantCode(t, err, wire.Code_OK)
 	}
 }
@@ -111,13 +116,13 @@ func TestPeerCall(t *testing.T) {
 	if resp.Node != "x!" {
 		t.Errorf("%v", resp)
 	}
-	if from := <-callers; from != (Caller{Node: "id2", Role: "node", Name: "n2"}) {
+	if from := <-callers; from != (Caller{Node: "id2", Role: "node", Name: "n2", level: wire.FeatureLevel}) {
 		t.Errorf("caller %+v", from)
 	}
 	// Sizes around every buffer's edge.
 	for _, n := range []int{0, 1, readBufferBytes, chunkBytes + 1, bufferKeepBytes + 1, 8 << 20} {
 		body := bytes.Repeat([]byte{byte(n)}, n)
-		got, err := p.client.call(t.Context(), route{addr: p.addr}, "echo", body)
+		got, err := p.client.callRaw(t.Context(), route{addr: p.addr}, "echo", body)
 		if err != nil || !bytes.Equal(got, body) {
 			t.Fatalf("%d bytes: %d came back, %v", n, len(got), err)
 		}
@@ -133,7 +138,7 @@ func TestPeerCallsAreMultiplexed(t *testing.T) {
 	for i := range 200 {
 		wg.Go(func() {
 			body := fmt.Appendf(nil, "call %d", i)
-			got, err := p.client.call(t.Context(), route{addr: p.addr}, "echo", body)
+			got, err := p.client.callRaw(t.Context(), route{addr: p.addr}, "echo", body)
 			if err != nil || !bytes.Equal(got, body) {
 				t.Errorf("%q, %v; want %q", got, err, body)
 			}
@@ -165,7 +170,7 @@ func TestPeerErrors(t *testing.T) {
 		"large": wire.Code_REPLY_TOO_LARGE, "absent": wire.Code_UNKNOWN_METHOD, "": wire.Code_UNKNOWN_METHOD,
 		"find": wire.Code_BAD_REQUEST,
 	} {
-		_, err := p.client.call(t.Context(), route{addr: p.addr}, method, []byte{0xff})
+		_, err := p.client.callRaw(t.Context(), route{addr: p.addr}, method, []byte{0xff})
 		if wire.CodeOf(err) != want || WasNeverSent(err) {
 			t.Errorf("%q: %v, want %v, from the far side", method, err, want)
 		}
@@ -174,10 +179,10 @@ func TestPeerErrors(t *testing.T) {
 			t.Errorf("the leader was lost: %#v", e)
 		}
 	}
-	_, err := p.client.call(t.Context(), route{addr: p.addr}, "echo", make([]byte, wire.PeerFrameBytesMax))
+	_, err := p.client.callRaw(t.Context(), route{addr: p.addr}, "echo", make([]byte, wire.PeerFrameBytesMax))
 	wantCode(t, err, wire.Code_FRAME_TOO_LARGE)
 	// None of this has cost the connection.
-	if _, err := p.client.call(t.Context(), route{addr: p.addr}, "echo", nil); err != nil {
+	if _, err := p.client.callRaw(t.Context(), route{addr: p.addr}, "echo", nil); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -192,13 +197,13 @@ func (refusingNet) Dial(context.Context, string) (net.Conn, error) {
 
 func TestPeerUnreachable(t *testing.T) {
 	p := newPeerPair(t, func(_, c *Config) { c.Network = refusingNet{} })
-	_, err := p.client.call(t.Context(), route{addr: p.addr}, "echo", nil)
+	_, err := p.client.callRaw(t.Context(), route{addr: p.addr}, "echo", nil)
 	wantCode(t, err, wire.Code_UNAVAILABLE)
 	var op *net.OpError
 	if !errors.As(err, &op) || !WasNeverSent(err) {
 		t.Errorf("the cause is lost: %v", err)
 	}
-	_, err = p.server.call(t.Context(), route{addr: p.addr}, "echo", nil) // it has no TLS to dial with
+	_, err = p.server.callRaw(t.Context(), route{addr: p.addr}, "echo", nil) // it has no TLS to dial with
 	wantCode(t, err, wire.Code_NOT_AUTHORISED)
 }
 
@@ -222,7 +227,7 @@ func TestPeerAgainstGarbage(t *testing.T) {
 			_, _ = io.Copy(io.Discard, c)
 			c.Close()
 		})
-		_, err = p.client.call(t.Context(), route{addr: ln.Addr().String()}, "echo", nil)
+		_, err = p.client.callRaw(t.Context(), route{addr: ln.Addr().String()}, "echo", nil)
 		wantCode(t, err, wire.Code_UNAVAILABLE)
 		ln.Close()
 		wg.Wait()
@@ -233,7 +238,7 @@ func TestPeerForeignCertificate(t *testing.T) {
 	p := newPeerPair(t, nil)
 	foreign := New(Config{Self: "x", TLS: pkitest.Foreign().PeerClient(rpcnet.ALPNPeer)})
 	defer foreign.Close()
-	_, err := foreign.call(t.Context(), route{addr: p.addr}, "echo", nil)
+	_, err := foreign.callRaw(t.Context(), route{addr: p.addr}, "echo", nil)
 	wantCode(t, err, wire.Code_NOT_AUTHORISED) // the client sees a foreign server
 
 	trusting := pkitest.Foreign().PeerClient(rpcnet.ALPNPeer)
@@ -241,7 +246,7 @@ func TestPeerForeignCertificate(t *testing.T) {
 	trusting.VerifyConnection = nil
 	intruder := New(Config{Self: "x", TLS: trusting})
 	defer intruder.Close()
-	_, err = intruder.call(t.Context(), route{addr: p.addr}, "echo", nil)
+	_, err = intruder.callRaw(t.Context(), route{addr: p.addr}, "echo", nil)
 	wantCode(t, err, wire.Code_NOT_AUTHORISED) // the server sees a foreign client
 }
 
@@ -257,7 +262,7 @@ func TestPeerWrongCluster(t *testing.T) {
 			s.ClusterID = func() []byte { return []byte(tt.theirs) }
 			c.ClusterID = func() []byte { return []byte(tt.ours) }
 		})
-		_, err := p.client.call(t.Context(), route{addr: p.addr}, "echo", nil)
+		_, err := p.client.callRaw(t.Context(), route{addr: p.addr}, "echo", nil)
 		wantCode(t, err, tt.want)
 	}
 }
@@ -271,24 +276,24 @@ func TestPeerClusterLearntLater(t *testing.T) {
 		s.ClusterID = func() []byte { return []byte(theirs.Load().(string)) }
 		c.ClusterID = func() []byte { return []byte(ours.Load().(string)) }
 	})
-	if _, err := p.client.call(t.Context(), route{addr: p.addr}, "echo", nil); err != nil {
+	if _, err := p.client.callRaw(t.Context(), route{addr: p.addr}, "echo", nil); err != nil {
 		t.Fatal(err)
 	}
 	ours.Store("a")
-	_, err := p.client.call(t.Context(), route{addr: p.addr}, "echo", nil)
+	_, err := p.client.callRaw(t.Context(), route{addr: p.addr}, "echo", nil)
 	wantCode(t, err, wire.Code_WRONG_CLUSTER)
 
 	// The answering side learns later than the calling one.
 	ours.Store("a")
 	theirs.Store("")
-	if _, err := p.client.call(t.Context(), route{addr: p.addr}, "echo", nil); err != nil {
+	if _, err := p.client.callRaw(t.Context(), route{addr: p.addr}, "echo", nil); err != nil {
 		t.Fatal(err)
 	}
 	theirs.Store("b")
-	_, err = p.client.call(t.Context(), route{addr: p.addr}, "echo", nil)
+	_, err = p.client.callRaw(t.Context(), route{addr: p.addr}, "echo", nil)
 	wantCode(t, err, wire.Code_WRONG_CLUSTER)
 	theirs.Store("a")
-	if _, err := p.client.call(t.Context(), route{addr: p.addr}, "echo", nil); err != nil {
+	if _, err := p.client.callRaw(t.Context(), route{addr: p.addr}, "echo", nil); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -331,7 +336,7 @@ func TestPeerCancel(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	result := make(chan error, 1)
 	go func() {
-		_, err := p.client.call(ctx, route{addr: p.addr}, "wait", nil)
+		_, err := p.client.callRaw(ctx, route{addr: p.addr}, "wait", nil)
 		result <- err
 	}()
 	<-started
@@ -343,7 +348,7 @@ func TestPeerCancel(t *testing.T) {
 		t.Fatalf("the far side: %v", err)
 	}
 
-	_, err := p.client.call(soonContext{t.Context()}, route{addr: p.addr}, "wait", nil)
+	_, err := p.client.callRaw(soonContext{t.Context()}, route{addr: p.addr}, "wait", nil)
 	wantCode(t, err, wire.Code_DEADLINE_EXCEEDED)
 	if errors.Is(err, context.DeadlineExceeded) {
 		t.Fatalf("the call was not sent: %v", err)
@@ -353,12 +358,12 @@ func TestPeerCancel(t *testing.T) {
 		t.Fatalf("the far side: %v", err)
 	}
 	// The late answer of the first call is dropped.
-	if _, err := p.client.call(t.Context(), route{addr: p.addr}, "echo", nil); err != nil {
+	if _, err := p.client.callRaw(t.Context(), route{addr: p.addr}, "echo", nil); err != nil {
 		t.Fatal(err)
 	}
 	gone, cancel := context.WithDeadline(t.Context(), time.Now().Add(-time.Second))
 	defer cancel()
-	_, err = p.client.call(gone, route{addr: p.addr}, "echo", nil)
+	_, err = p.client.callRaw(gone, route{addr: p.addr}, "echo", nil)
 	wantCode(t, err, wire.Code_DEADLINE_EXCEEDED)
 }
 
@@ -376,7 +381,7 @@ func TestPeerOverload(t *testing.T) {
 	var wg sync.WaitGroup
 	for range 3 {
 		wg.Go(func() {
-			if _, err := p.client.call(t.Context(), route{addr: p.addr}, "wait", nil); err != nil {
+			if _, err := p.client.callRaw(t.Context(), route{addr: p.addr}, "wait", nil); err != nil {
 				t.Error(err)
 			}
 		})
@@ -384,7 +389,7 @@ func TestPeerOverload(t *testing.T) {
 	for range 3 {
 		<-started
 	}
-	_, err := p.client.call(t.Context(), route{addr: p.addr}, "wait", nil)
+	_, err := p.client.callRaw(t.Context(), route{addr: p.addr}, "wait", nil)
 	wantCode(t, err, wire.Code_OVERLOADED)
 	if len(started) != 0 {
 		t.Error("a refused call was run")
@@ -414,7 +419,7 @@ func TestPeerCloseInFlight(t *testing.T) {
 			errs := make(chan error, 16)
 			for range cap(errs) {
 				go func() {
-					_, err := p.client.call(context.Background(), route{addr: p.addr}, "wait", nil)
+					_, err := p.client.callRaw(context.Background(), route{addr: p.addr}, "wait", nil)
 					errs <- err
 				}()
 			}
@@ -435,7 +440,7 @@ func TestPeerCloseInFlight(t *testing.T) {
 				wantCode(t, <-errs, want)
 			}
 			if side == "client" {
-				_, err := p.client.call(t.Context(), route{addr: p.addr}, "echo", nil)
+				_, err := p.client.callRaw(t.Context(), route{addr: p.addr}, "echo", nil)
 				wantCode(t, err, wire.Code_SHUTTING_DOWN)
 			}
 		})
@@ -453,7 +458,7 @@ func TestPeerCloseWhileDialling(t *testing.T) {
 	p := New(Config{TLS: pkitest.Node(t, "n2").PeerClient(rpcnet.ALPNPeer), DialTimeout: time.Hour})
 	result := make(chan error, 1)
 	go func() {
-		_, err := p.call(context.Background(), route{addr: ln.Addr().String()}, "echo", nil)
+		_, err := p.callRaw(context.Background(), route{addr: ln.Addr().String()}, "echo", nil)
 		result <- err
 	}()
 	c, err := ln.Accept()
@@ -473,7 +478,7 @@ func TestPeerCloseWhileDialling(t *testing.T) {
 // After the other side has restarted, the next call dials again.
 func TestPeerReconnects(t *testing.T) {
 	p := newPeerPair(t, nil)
-	if _, err := p.client.call(t.Context(), route{addr: p.addr}, "echo", nil); err != nil {
+	if _, err := p.client.callRaw(t.Context(), route{addr: p.addr}, "echo", nil); err != nil {
 		t.Fatal(err)
 	}
 	p.server.mu.Lock()
@@ -483,7 +488,7 @@ func TestPeerReconnects(t *testing.T) {
 	p.server.mu.Unlock()
 	// The first call may meet the connection before its end was noticed.
 	for {
-		_, err := p.client.call(t.Context(), route{addr: p.addr}, "echo", nil)
+		_, err := p.client.callRaw(t.Context(), route{addr: p.addr}, "echo", nil)
 		if err == nil {
 			break
 		}
@@ -549,7 +554,7 @@ func TestPeerDoubtsTheSilent(t *testing.T) {
 		call := func() error {
 			ctx, cancel := context.WithTimeout(t.Context(), probeTimeout/4)
 			defer cancel()
-			_, err := client.call(ctx, route{addr: "n1"}, "echo", nil)
+			_, err := client.callRaw(ctx, route{addr: "n1"}, "echo", nil)
 			return err
 		}
 		wantCode(t, call(), wire.Code_DEADLINE_EXCEEDED)
@@ -601,8 +606,8 @@ func TestCallOnStalledConnection(t *testing.T) {
 				time.AfterFunc(3*probeTimeout, func() { close(resume) })
 				abandoned, cancel := context.WithTimeout(t.Context(), probeTimeout/4)
 				defer cancel()
-				go func() { _, _ = client.call(abandoned, route{addr: "n1"}, "echo", nil) }()
-				_, err := client.call(t.Context(), route{addr: "n1"}, "echo", nil)
+				go func() { _, _ = client.callRaw(abandoned, route{addr: "n1"}, "echo", nil) }()
+				_, err := client.callRaw(t.Context(), route{addr: "n1"}, "echo", nil)
 				<-resume
 				time.Sleep(time.Millisecond)
 				wantCode(t, err, want)
@@ -617,7 +622,7 @@ func TestPeerTrustsTheSlow(t *testing.T) {
 	bubblePeers(t, (*Peers).Serve, func(t *testing.T, client *Peers) {
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Millisecond)
 		defer cancel()
-		_, err := client.call(ctx, route{addr: "n1"}, "slow", nil)
+		_, err := client.callRaw(ctx, route{addr: "n1"}, "slow", nil)
 		wantCode(t, err, wire.Code_DEADLINE_EXCEEDED)
 		client.mu.Lock()
 		conn := client.slots[route{addr: "n1"}].conn
@@ -627,7 +632,7 @@ func TestPeerTrustsTheSlow(t *testing.T) {
 		}
 		time.Sleep(probeTimeout)
 		synctest.Wait()
-		if _, err := client.call(t.Context(), route{addr: "n1"}, "echo", nil); err != nil {
+		if _, err := client.callRaw(t.Context(), route{addr: "n1"}, "echo", nil); err != nil {
 			t.Fatal(err)
 		}
 		conn.mu.Lock()
@@ -648,7 +653,7 @@ func (dueContext) Deadline() (time.Time, bool) { return time.Now().Add(-time.Mil
 // whatever the context says.
 func TestPeerCallThatIsDue(t *testing.T) {
 	p := newPeerPair(t, nil)
-	_, err := p.client.call(dueContext{t.Context()}, route{addr: p.addr}, "echo", nil)
+	_, err := p.client.callRaw(dueContext{t.Context()}, route{addr: p.addr}, "echo", nil)
 	wantCode(t, err, wire.Code_DEADLINE_EXCEEDED)
 	if !errors.Is(err, context.DeadlineExceeded) {
 		t.Errorf("%v is not the context's error", err)
@@ -658,7 +663,7 @@ func TestPeerCallThatIsDue(t *testing.T) {
 // A connection that is quiet for several silences stays, by its pings.
 func TestPeerKeepalive(t *testing.T) {
 	bubblePeers(t, (*Peers).Serve, func(t *testing.T, client *Peers) {
-		if got, err := client.call(t.Context(), route{addr: "n1"}, "slow", nil); err != nil || string(got) != "done" {
+		if got, err := client.callRaw(t.Context(), route{addr: "n1"}, "slow", nil); err != nil || string(got) != "done" {
 			t.Fatalf("%q, %v", got, err)
 		}
 	})
@@ -692,7 +697,7 @@ func TestPeerSilence(t *testing.T) {
 	// dead.
 	dead, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 	defer cancel()
-	_, err = p.client.call(dead, route{addr: ln.Addr().String()}, "echo", nil)
+	_, err = p.client.callRaw(dead, route{addr: ln.Addr().String()}, "echo", nil)
 	wantCode(t, err, wire.Code_UNAVAILABLE)
 	wg.Wait()
 }

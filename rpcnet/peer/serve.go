@@ -56,7 +56,7 @@ func (p *Peers) serve(c net.Conn, role, name string) {
 		p.cfg.Log.Warn("a peer was refused", "remote", c.RemoteAddr(), "role", role, "name", name, "err", err)
 		return
 	}
-	from := Caller{Node: theirs.Node, Role: role, Name: name}
+	from := Caller{Node: theirs.Node, Role: role, Name: name, level: levelOf(theirs)}
 	s := &serverConn{
 		peers: p, conn: c, theirs: theirs,
 		log:   p.cfg.Log.With("remote", c.RemoteAddr().String(), "name", name),
@@ -87,7 +87,7 @@ func (p *Peers) acceptHello(c net.Conn) (*wire.PeerHello, error) {
 	ours := p.newHello()
 	verdict := p.checkHello(theirs)
 	if verdict != nil {
-		ours.Refused, ours.Message = wire.CodeOf(verdict), sanitizeText(verdict.Error())
+		ours.Refused, ours.Message = wire.CodeOf(verdict).ForLevel(levelOf(theirs)), sanitizeText(verdict.Error())
 	}
 	if err := sendHello(c, ours); err != nil {
 		return nil, err
@@ -234,7 +234,7 @@ func (s *serverConn) respondResult(id uint64, body []byte, err error) error {
 // respondError queues an error response.
 func (s *serverConn) respondError(id uint64, err error) error {
 	e := responseError(err)
-	return s.respond(id, &wire.PeerAnswer{Code: e.Code, Message: e.Message, Leader: e.Leader})
+	return s.respond(id, &wire.PeerAnswer{Code: e.Code.ForLevel(levelOf(s.theirs)), Message: e.Message, Leader: e.Leader})
 }
 
 // responseError converts the error of a handler to the error that its caller receives.

@@ -17,6 +17,8 @@ type Caller struct {
 	// Role ("node" or "admin") and Name are from the caller's certificate.
 	Role string
 	Name string
+	// level is the feature level of the caller's build.
+	level uint32
 }
 
 type callerKey struct{}

@@ -491,7 +491,7 @@ func firstClients(list []admin.ClientInfo, limit int) []admin.ClientInfo {
 }
 
 // callClients carries a clientsRequest to another node.
-var callClients = peer.Method[clientsRequest, clientsResponse]{Name: "node.clients", ServedBy: peer.AnyNode}
+var callClients = peer.Method[clientsRequest, clientsResponse]{Name: "node.clients", ServedBy: peer.AnyNode, HasOptions: true}
 
 // callRevocations requests a page of revocations from another cell.
 var callRevocations = peer.Method[*wire.Revocation, *wire.RevocationPage]{Name: "cell.revocations", ServedBy: peer.NodeOfCell}

@@ -25,7 +25,7 @@ const (
 	sessionsMax     = 100
 )
 
-var callExcerpt = peer.Method[excerptRequest, excerpt]{Name: "node.history", ServedBy: peer.AnyNode}
+var callExcerpt = peer.Method[excerptRequest, excerpt]{Name: "node.history", ServedBy: peer.AnyNode, HasOptions: true}
 
 var measures = map[string]meter.Measure{admin.ByCalls: meter.ByCalls, admin.ByTime: meter.ByTime, admin.ByBytes: meter.ByBytes}
 

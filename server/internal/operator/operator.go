@@ -27,6 +27,7 @@ import (
 	"github.com/baton-cluster/baton/rpcnet/peer"
 	"github.com/baton-cluster/baton/server/internal/history"
 	"github.com/baton-cluster/baton/server/internal/trust"
+	"github.com/baton-cluster/baton/server/upgradecheck"
 	"github.com/baton-cluster/baton/store/state"
 	"github.com/baton-cluster/baton/worker"
 	"github.com/baton-cluster/baton/worker/nodecall"
@@ -130,6 +131,8 @@ type Config struct {
 	Histories *history.Reader
 	Local     Local
 	Roster    *roster.Roster
+	// UpgradeRules must find no problem before an upgrade is finalized. It may be empty.
+	UpgradeRules upgradecheck.Rules
 	// Cells and CellStats connect this node to the other cells.
 	Cells     *cells.Client
 	CellStats func() cells.Stats

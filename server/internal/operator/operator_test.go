@@ -12,7 +12,6 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -196,37 +195,6 @@ func TestDrainIsForwarded(t *testing.T) {
 	wantCode(t, err, wire.Code_UNKNOWN_WORKER)
 	_, err = client.Job(t.Context(), job.Job+1)
 	wantCode(t, err, wire.Code_UNKNOWN_JOB)
-}
-
-// raisedLevels counts the upgrades that were finalized.
-type raisedLevels struct {
-	Levels
-	level atomic.Uint32
-}
-
-func (l *raisedLevels) Finalize(context.Context) (from, to uint32, err error) {
-	to = l.level.Add(1)
-	return to - 1, to, nil
-}
-
-func TestFinalizeWaitsForFollowers(t *testing.T) {
-	t.Parallel()
-	var leader raisedLevels
-	var follower atomic.Uint32
-	_, client := startOperators(t, func(_ *testLog, cfg *Config) {
-		cfg.Levels = &leader
-		if cfg.ID == "n2" {
-			cfg.CatchUp = func(context.Context) error {
-				follower.Store(leader.level.Load())
-				return nil
-			}
-		}
-	})
-	u, err := client.FinalizeUpgrade(t.Context())
-	rig.Must(t, err)
-	if got := follower.Load(); got != u.To {
-		t.Errorf("the follower has level %d, want %d", got, u.To)
-	}
 }
 
 // hastyClock runs a hundred times as fast as real time.

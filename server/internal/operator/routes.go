@@ -124,12 +124,20 @@ func nodeOfRef(r admin.NodeRef) string       { return r.Node }
 var (
 	callReport    = peer.Method[struct{}, nodeReport]{Name: "node.local", ServedBy: peer.AnyNode}
 	callIntervals = peer.Method[intervalsReq, []admin.OwnershipInterval]{Name: "node.servings", ServedBy: peer.AnyNode}
-	callConns     = peer.Method[admin.ConnectionFilter, []admin.ConnectionInfo]{Name: "node.conns", ServedBy: peer.AnyNode}
-	callMoveConn  = peer.Method[admin.ConnMoveReq, []admin.MigrationInfo]{Name: "node.move-connection", ServedBy: peer.AnyNode}
-	callLeave     = peer.Method[admin.NodeRef, admin.ServerChange]{Name: "node.leave", ServedBy: peer.AnyNode}
-	callCatchUp   = peer.Method[struct{}, struct{}]{Name: "node.catch-up", ServedBy: peer.AnyNode}
-	callRelease   = peer.Method[admin.SessionRef, struct{}]{Name: "node.release", ServedBy: peer.NodeOfOwnCell}
-	callHash      = peer.Method[*wire.StateHashReq, *wire.StateHashResp]{Name: "node.hash", ServedBy: peer.AnyNode}
+	callConns     = peer.Method[admin.ConnectionFilter, []admin.ConnectionInfo]{
+		Name:       "node.conns",
+		ServedBy:   peer.AnyNode,
+		HasOptions: true,
+	}
+	callMoveConn = peer.Method[admin.ConnMoveReq, []admin.MigrationInfo]{
+		Name:       "node.move-connection",
+		ServedBy:   peer.AnyNode,
+		HasOptions: true,
+	}
+	callLeave   = peer.Method[admin.NodeRef, admin.ServerChange]{Name: "node.leave", ServedBy: peer.AnyNode, HasOptions: true}
+	callCatchUp = peer.Method[struct{}, struct{}]{Name: "node.catch-up", ServedBy: peer.AnyNode}
+	callRelease = peer.Method[admin.SessionRef, struct{}]{Name: "node.release", ServedBy: peer.NodeOfOwnCell, HasOptions: true}
+	callHash    = peer.Method[*wire.StateHashReq, *wire.StateHashResp]{Name: "node.hash", ServedBy: peer.AnyNode}
 )
 
 func (o *Operator) registerPeerCalls() {

@@ -7,7 +7,7 @@ import (
 )
 
 // Viewer calls admin methods that change nothing, within this process. It implements
-// dashboard.Source; admin.Client documents its methods.
+// dashboard.Source and upgradecheck.Source; admin.Client documents its methods.
 type Viewer struct{ o *Operator }
 
 // NewViewer returns a Viewer that calls the handlers of o.
@@ -21,6 +21,16 @@ func callHandler[Req, Resp any](ctx context.Context, v Viewer, m admin.Method[Re
 // Status calls admin.MethodStatus.
 func (v Viewer) Status(ctx context.Context) (admin.Status, error) {
 	return callHandler(ctx, v, admin.MethodStatus, struct{}{})
+}
+
+// Limits calls admin.MethodLimits.
+func (v Viewer) Limits(ctx context.Context) (admin.Limits, error) {
+	return callHandler(ctx, v, admin.MethodLimits, struct{}{})
+}
+
+// BackupPolicy calls admin.MethodBackupPolicy.
+func (v Viewer) BackupPolicy(ctx context.Context) (admin.BackupPolicy, error) {
+	return callHandler(ctx, v, admin.MethodBackupPolicy, struct{}{})
 }
 
 // Top calls admin.MethodTop.
