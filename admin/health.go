@@ -82,7 +82,7 @@ func (st *Status) troublesOfCells(nodes int) (why []string) {
 // Fault is one reason why a running node cannot do its work. Code is one of starting, stopped,
 // disk_stalled, disk_full, snapshot_failed, no_leader, cut_off, not_committing, not_joined, no_lease, stalled,
 // certificate_expired, cell_removed, recovering, behind, time_jump, no_keys and, only in a Status, disk_low, no_app,
-// overloaded, slow_link, state_too_new and upgrade_failed.
+// overloaded, slow_link, state_too_new, two_leaders and upgrade_failed.
 type Fault struct {
 	Code    string `json:"code"`
 	Message string `json:"message"`
@@ -110,6 +110,9 @@ const FaultUpgradeFailed = "upgrade_failed"
 
 // FaultDiskLow is the code of a node whose free disk is below its reserve. The node still votes and serves.
 const FaultDiskLow = "disk_low"
+
+// FaultTwoLeaders is the code of a node that has seen two leaders of one Raft term since its start. It still serves.
+const FaultTwoLeaders = "two_leaders"
 
 // FaultSlowLink is the code of a node whose messages are often late, while those of the other nodes are not. It still serves.
 const FaultSlowLink = "slow_link"

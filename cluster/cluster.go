@@ -204,6 +204,7 @@ func (c *Cluster) groupConfig() group.Config {
 		Dir:              cfg.Dir,
 		Disk:             diskWithDatabase{c},
 		WasMember:        c.record.IsMember(),
+		Copy:             cfg.Copy,
 		Timings:          cfg.Timings,
 		LogLimits:        cfg.log,
 		DiskSpace:        cfg.DiskSpace,

@@ -44,6 +44,8 @@ type Config struct {
 	// Record is the file in Dir in which the node remembers its cluster and its cell. If Record is nil, Open reads the
 	// file. To choose the node's cell, open the record and call datadir.Record.SetCell first.
 	Record *datadir.Record
+	// Copy, if set, says whether Dir is a copy that may lack acknowledged entries. It is the lock of Dir, after RecordPlace.
+	Copy group.CopyMark
 	// Advertise is the management host:port at which other nodes reach this one.
 	Advertise string
 	// Expect is the number of nodes with empty data directories that form a new cluster together. With 0, this node

@@ -218,6 +218,9 @@ func (c *Cluster) leaderlessError(found survey) error {
 			discovery.DescribeWait(found.silent),
 		)
 	}
+	if err := c.waitingCopyError(found); err != nil {
+		return err
+	}
 	if silent := found.silent; len(silent) > 0 {
 		return wire.Errorf(wire.Code_UNAVAILABLE, "no leader was heard; without an answer: %s", strings.Join(silent, ", "))
 	}

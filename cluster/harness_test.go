@@ -151,6 +151,7 @@ func (n *testNode) open(expect int, join ...string) error {
 	if n.id, err = n.lock.LoadOrCreateIdentity(n.name); err != nil {
 		n.t.Fatal(err)
 	}
+	rig.Must(n.t, lock.RecordPlace())
 	id := testIdentity(n.t)
 	services := peer.NewServices()
 	var c atomic.Pointer[Cluster] // Open already makes calls
@@ -166,7 +167,7 @@ func (n *testNode) open(expect int, join ...string) error {
 	cfg := Config{
 		ID: n.id.ID, Name: n.name, Dir: n.dir, Advertise: n.addr, Expect: expect, Join: join, Voter: true,
 		Profile: ProfileLocal, Mgmt: n.mgmt, Peers: n.peers, Services: services, RaftDial: dialRaft(id),
-		Log: n.log, OnFatal: func(err error) { n.fatal <- err },
+		Copy: lock, Log: n.log, OnFatal: func(err error) { n.fatal <- err },
 	}
 	if cfg.Timings, err = cfg.Profile.Timings(); err != nil {
 		n.t.Fatal(err)

@@ -176,7 +176,7 @@ func (c *Cluster) leaseFacts(worker string, incarnation uint64) (f lease.Facts) 
 		f.Past = row.GetIncarnation() > incarnation || row.GetIncarnation() == incarnation && fenced
 	})
 	f.Applied, f.Logged = in.Index, c.group.LoggedVoters(in, applied).Index
-	f.CaughtUp = applied >= c.log.LastIndexAtOpen()
+	f.CaughtUp = applied >= c.log.LastIndexAtOpen() && !c.group.IsCopy() // a copy may have forgotten a withdrawal
 	return f
 }
 

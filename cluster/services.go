@@ -66,6 +66,7 @@ func (c *Cluster) serveFind(ctx context.Context, req *wire.FindReq) (*wire.FindR
 		Stopping:     c.declines.Load(),
 		DiskState:    uint32(c.group.DiskState()),
 		OutOfContact: c.group.IsOutOfContact(),
+		Copy:         c.group.IsCopy(),
 	}
 	c.cell.describe(req, resp)
 	return resp, nil

@@ -41,6 +41,8 @@ type DirLock struct {
 	dir  string
 	mu   sync.Mutex
 	file *os.File // nil once closed
+	// placeMu serializes the changes of the marks in placeFile.
+	placeMu sync.Mutex
 }
 
 // LockDir creates dir if necessary (mode 0700) and locks it. It fails with

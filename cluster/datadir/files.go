@@ -22,7 +22,7 @@ const stateFileBytesMax = 64 << 10
 // writeFileSync replaces dir/name atomically and durably: after a power cut the
 // file has either the old or the new content.
 func writeFileSync(dir, name string, data []byte) error {
-	tmp := filepath.Join(dir, name+".tmp")
+	tmp := tempPath(dir, name)
 	f, err := os.OpenFile(tmp, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
 	if err != nil {
 		return err
@@ -43,6 +43,9 @@ func writeFileSync(dir, name string, data []byte) error {
 	}
 	return raftlog.SyncDir(dir)
 }
+
+// tempPath returns the file that writeFileSync writes, and then renames to dir/name.
+func tempPath(dir, name string) string { return filepath.Join(dir, name+".tmp") }
 
 func writeJSON(dir, name string, v any) error {
 	data, err := json.MarshalIndent(v, "", "  ")

@@ -2,6 +2,7 @@ package datadir
 
 import (
 	"os"
+	"path/filepath"
 
 	"golang.org/x/sys/unix"
 
@@ -20,6 +21,24 @@ type placeData struct {
 	Inode  uint64 `json:"inode"`
 	// IsCopy is set from a change of the inode until DirLock.ConfirmOriginal.
 	IsCopy bool `json:"copy,omitempty"`
+	// Self identifies placeFile itself, which each start replaces. Older files that are put back into the directory may leave
+	// the lock file as it is, but their placeFile then describes another file than itself.
+	Self fileID `json:"self,omitzero"`
+	// MayBeStale is set from a change of the inode, or of Self, until DirLock.ConfirmCaughtUp.
+	MayBeStale bool `json:"may_be_stale,omitempty"`
+}
+
+// fileID identifies a file within its file system. The inode alone does not, because the next file may get that of a deleted
+// one. A field is 0 if it is unknown.
+type fileID struct {
+	Inode uint64 `json:"inode"`
+	Born  int64  `json:"born"` // the time of creation, in nanoseconds
+}
+
+func (a fileID) differsFrom(b fileID) bool {
+	hasOtherInode := a.Inode != 0 && b.Inode != 0 && a.Inode != b.Inode
+	hasOtherBirth := a.Born != 0 && b.Born != 0 && a.Born != b.Born
+	return hasOtherInode || hasOtherBirth
 }
 
 // Place identifies the lock file that this process holds: its device, its inode and the kernel's boot id. The kernel
@@ -74,12 +93,15 @@ func (l *DirLock) RecordPlace() error {
 	var last placeData
 	found, err := readJSON(l.dir, placeFile, &last)
 	found = found && err == nil
-	next := placeData{Boot: now.GetBoot(), Device: now.GetDevice(), Inode: now.GetInode()}
-	next.IsCopy = found && (last.IsCopy || now.GetLocal() && last.Inode != next.Inode)
-	if found && last == next {
-		return nil
+	next := placeData{Boot: now.GetBoot(), Device: now.GetDevice(), Inode: now.GetInode(), Self: last.Self}
+	hasMoved := now.GetLocal() && last.Inode != next.Inode
+	wasPutBack := now.GetLocal() && last.Self.differsFrom(identifyFile(filepath.Join(l.dir, placeFile)))
+	next.IsCopy = found && (last.IsCopy || hasMoved)
+	next.MayBeStale = found && (last.MayBeStale || hasMoved || wasPutBack)
+	if err := l.writePlace(next); err != nil && (!found || last != next) { // a full disk alone must not stop the start
+		return err
 	}
-	return l.writePlace(next)
+	return nil
 }
 
 // IsCopy reports whether a RecordPlace since the last ConfirmOriginal has found the lock file at another inode. Unlike
@@ -93,16 +115,42 @@ func (l *DirLock) IsCopy() bool {
 
 // ConfirmOriginal makes IsCopy report false, until the directory is copied again. Call it after RecordPlace.
 func (l *DirLock) ConfirmOriginal() error {
+	return l.updatePlace(func(p *placeData) { p.IsCopy = false })
+}
+
+// MayBeStale reports whether a RecordPlace since the last ConfirmCaughtUp has found copied files, which may be older than
+// what their node has acknowledged. It ignores what IsCopy ignores. The two marks are separate, because a leader that
+// catches the node up does not show that the original has stopped its backups.
+func (l *DirLock) MayBeStale() bool {
+	var last placeData
+	_, err := readJSON(l.dir, placeFile, &last)
+	return err != nil || last.MayBeStale
+}
+
+// ConfirmCaughtUp makes MayBeStale report false, until the directory is copied again. Call it after RecordPlace.
+func (l *DirLock) ConfirmCaughtUp() error {
+	return l.updatePlace(func(p *placeData) { p.MayBeStale = false })
+}
+
+func (l *DirLock) updatePlace(change func(*placeData)) error {
+	l.placeMu.Lock()
+	defer l.placeMu.Unlock()
 	var last placeData
 	if _, err := readJSON(l.dir, placeFile, &last); err != nil {
 		return err
 	}
-	last.IsCopy = false
+	change(&last)
 	return l.writePlace(last)
 }
 
 func (l *DirLock) writePlace(p placeData) error {
-	if err := writeJSON(l.dir, placeFile, p); err != nil {
+	temp := tempPath(l.dir, placeFile) // it becomes placeFile
+	err := os.WriteFile(temp, nil, 0o600)
+	if err == nil {
+		p.Self = identifyFile(temp)
+		err = writeJSON(l.dir, placeFile, p)
+	}
+	if err != nil {
 		return wire.Errorf(wire.Code_UNAVAILABLE, "the data directory %s cannot be written: %w", l.dir, err)
 	}
 	return nil

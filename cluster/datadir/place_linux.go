@@ -16,6 +16,19 @@ func bootID() string {
 	return strings.TrimSpace(string(b))
 }
 
+// identifyFile returns what the file system tells of the identity of a file.
+func identifyFile(path string) (id fileID) {
+	var st unix.Statx_t
+	if err := unix.Statx(unix.AT_FDCWD, path, 0, unix.STATX_INO|unix.STATX_BTIME, &st); err != nil {
+		return id
+	}
+	id.Inode = st.Ino
+	if st.Mask&unix.STATX_BTIME != 0 {
+		id.Born = st.Btime.Sec*1e9 + int64(st.Btime.Nsec)
+	}
+	return id
+}
+
 // localTypes lists the file systems whose locks only this kernel grants. Any
 // other file system might be shared with another machine.
 var localTypes = map[int64]bool{

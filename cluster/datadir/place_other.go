@@ -6,4 +6,6 @@ package datadir
 // previous process has ended (see DirLock.Place), and waits until its previous incarnation is fenced.
 func bootID() string { return "" }
 
+func identifyFile(string) fileID { return fileID{} }
+
 func localFileSystem(int) bool { return false }

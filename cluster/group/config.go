@@ -28,7 +28,9 @@ type Config struct {
 	// WasMember is true if this server has been in the group before. Open then fails if the disk holds no Raft state,
 	// because the server may have forgotten a vote, and could vote twice in one term.
 	WasMember bool
-	Timings   Timings
+	// Copy, if set, says whether Dir holds a copy of this server's files that no leader has caught up yet.
+	Copy    CopyMark
+	Timings Timings
 	// LogLimits decides when a snapshot is taken, and how much log is kept. The zero value selects the defaults.
 	LogLimits LogLimits
 	// DiskSpace reports the free space of the disk. If DiskSpace is nil, the disk never counts as low or full.

@@ -30,7 +30,7 @@ func (g *Group) Contact() *contact.Watch { return g.contact }
 func (g *Group) contactFacts() contact.Facts {
 	leader, _ := g.Leader()
 	return contact.Facts{
-		Leader: leader, Term: g.raft.CurrentTerm(), Voters: g.latestVoters(), LastContact: g.raft.LastContact(),
+		Leader: leader, Term: g.raft.CurrentTerm(), Voters: g.latestVoters(), LastContact: g.lastContact(),
 		LastIndex: g.raft.LastIndex(), Commit: g.raft.CommitIndex(), DiskBusy: g.guard.OldestPendingWriteAge() > 0 || g.CannotAppend(),
 		SyncTime: g.syncTime(), Traffic: g.trans.Traffic(),
 	}

@@ -48,7 +48,7 @@ func (w *diskWatch) probe(ctx context.Context, stable raft.StableStore) {
 		case <-ctx.Done():
 		}
 		timer.Stop()
-		if ctx.Err() != nil || stable.SetUint64(probeKey, n) != nil { // the guard has called Fail
+		if ctx.Err() != nil || stable.SetUint64(probeKey, n) != nil || w.g.terms.store(stable) != nil { // the guard has called Fail
 			return
 		}
 		close(written)

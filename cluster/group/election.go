@@ -7,6 +7,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/baton-cluster/baton/cluster/raftlog"
 	"github.com/baton-cluster/baton/internal/env"
 )
 
@@ -70,6 +71,9 @@ func (g *Group) mustYield(candidate raft.ServerID) bool {
 // waits a short time for each voter that is a better candidate (see electionRank). It gives up as soon as isNeeded(id)
 // returns false, for example because another voter has been elected. The string why is logged as the reason.
 func (g *Group) replaceLeader(id, why string, isNeeded func(id string) bool) {
+	if g.mayBeStale.Load() { // see mayStand
+		return
+	}
 	// An election may fail because the leader's last entries reached this node
 	// and not the candidate. Then there is no leader, and it is the next
 	// voter's turn.
@@ -98,9 +102,29 @@ func (g *Group) NeedsElection(ended string) bool {
 	return (leader == "" || leader == ended) && err == nil && s.Voter && g.raft.State() == raft.Follower
 }
 
+// mayStand reports whether this node starts an election without a pre-vote, at its own request or at that of its leader. A
+// copy never does, because it may be unable to win. Nor does the copy of a single voter: if its cluster has grown since,
+// the leader then reaches it before Raft's timeout lets it elect itself.
+func (g *Group) mayStand(asker raft.ServerID) bool {
+	leader := string(asker)
+	if leader == g.cfg.ID {
+		leader, _ = g.Leader() // replaceLeader has found that one lost
+	}
+	return g.NeedsElection(leader) && !g.mayBeStale.Load()
+}
+
+// isBehind reports whether a log that ends at the given position is more up to date than this node's.
+func (g *Group) isBehind(other raftlog.Position) bool {
+	var last raft.Log
+	if g.log.GetLog(g.LastIndex(), &last) != nil {
+		return false
+	}
+	return other.Term > last.Term || other.Term == last.Term && other.Index > last.Index
+}
+
 // electionRank asks the other voters for their last log index, and returns how many are better candidates than this
 // node: their log is longer, or as long and their id is lower. The argument is the id of the lost leader, which is not
-// asked. Voters that do not respond are not counted. A voter that is out of contact comes last.
+// asked. Copies, and voters that do not respond, are not counted. A voter that is out of contact comes last.
 func (g *Group) electionRank(ended string) (before int) {
 	ctx, cancel := context.WithTimeout(g.ctx, g.cfg.Timings.Heartbeat/electionStepDivisor)
 	defer cancel()
@@ -116,7 +140,7 @@ func (g *Group) electionRank(ended string) (before int) {
 	for _, s := range others {
 		if !g.GoUnlessClosing(func() {
 			resp, err := g.cfg.Find(ctx, s.Addr)
-			canLead := err == nil && resp.GetNode() == s.ID && !resp.GetOutOfContact()
+			canLead := err == nil && resp.GetNode() == s.ID && !resp.GetOutOfContact() && !resp.GetCopy()
 			last <- canLead && (resp.GetLast() > own || resp.GetLast() == own && s.ID < g.cfg.ID)
 		}) {
 			return 0

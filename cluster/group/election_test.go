@@ -45,12 +45,14 @@ func TestElectionRankCountsEveryNeededVoter(t *testing.T) {
 // An isolation also closes the connection over which a server has started its last early election.
 func TestEarlyElectionAfterAnIsolation(t *testing.T) {
 	t.Parallel()
-	servers := newToyGroup(t, 1, 1, nil)
-	for range 2 {
-		s, _ := leaderOf(t, servers)
+	servers := newToyGroup(t, 2, 2, steady)
+	for range 3 { // the third is the same server's second
+		leader, others := leaderOf(t, servers)
+		s := others[0]
+		rig.Eventually(t, "equal logs", func() bool { return s.LastIndex() == leader.LastIndex() && s.raft.State() == raft.Follower })
 		term := s.raft.CurrentTerm()
 		s.startElection("a test")
-		rig.Eventually(t, "an election", func() bool { return s.raft.CurrentTerm() > term && s.raft.State() == raft.Leader })
+		rig.Eventually(t, "an election", func() bool { return s.raft.CurrentTerm() > term && !leader.IsLeader() })
 		s.setIsolated(true)
 		s.setIsolated(false)
 	}

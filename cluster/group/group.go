@@ -34,9 +34,11 @@ type Group struct {
 	// progress, such as the handler of an inbound connection, reads opened instead of the field raft.
 	opened atomic.Pointer[raft.Raft]
 	// hadState is true if the disk already held Raft state (a term, entries or a snapshot) when Open was called.
-	hadState  bool
-	boundary  raftlog.Boundary
-	compactor compactor
+	hadState bool
+	// mayBeStale is true while Config.Copy is marked.
+	mayBeStale atomic.Bool
+	boundary   raftlog.Boundary
+	compactor  compactor
 
 	prop    *proposer
 	lead    leadership
@@ -46,6 +48,7 @@ type Group struct {
 	health  health
 	watch   leaderWatch
 	disk    diskWatch
+	terms   termWatch
 	contact *contact.Watch
 	// late is the last leader that this voter has helped to replace for being late, or nil.
 	late atomic.Pointer[lateLeader]
@@ -80,7 +83,8 @@ func New(cfg Config, sm StateMachine) *Group {
 	g.prop.apply, g.prop.forward, g.prop.retry = g.commitBatch, g.forwardBatch, g.updateProposalRoute
 	g.prop.expedite = func() { g.trans.Expedite() }
 	g.compactor.init(g.cfg.ID)
-	g.watch.g = g
+	g.mayBeStale.Store(cfg.Copy != nil && cfg.Copy.MayBeStale())
+	g.watch.g, g.terms.log = g, g.cfg.Log
 	g.disk.g, g.disk.probes = g, make(chan chan struct{})
 	g.contact = g.newContactWatch()
 	g.voters = &Voters{g: g, pilotWake: make(chan struct{}, 1)}
@@ -111,6 +115,9 @@ func (g *Group) Open() error {
 		g.wg.Go(func() { g.watch.run(g.ctx) })
 		g.wg.Go(func() { g.watch.electFirstLeader(g.ctx) })
 	}
+	if g.mayBeStale.Load() {
+		g.wg.Go(func() { g.catchUpCopy(g.ctx) })
+	}
 	g.compacts.Go(func() { g.compactLoop(g.ctx) })
 	return nil
 }
@@ -124,6 +131,9 @@ func (g *Group) openDisk() (raft.SnapshotStore, raft.StableStore, error) {
 		return nil, nil, err
 	}
 	newest, err := g.restoreNewestSnapshot(snaps)
+	if err == nil && !g.cfg.WasMember && newest.Index == 0 {
+		err = raftlog.UndoPartialBootstrap(logs, stable)
+	}
 	if err == nil {
 		err = g.checkDisk(logs, stable, snaps, newest.Index)
 	}
@@ -140,6 +150,9 @@ func (g *Group) openDisk() (raft.SnapshotStore, raft.StableStore, error) {
 	g.guard = &raftlog.Guard{Clock: g.cfg.Awake, Fail: g.StopOnFatalError, Dir: g.cfg.Dir}
 	if g.log, err = raftlog.NewLog(logs, g.guard, &g.boundary, g.needsFollowerToCommit, &g.logged, &g.logTime); err == nil {
 		stable = g.log.GuardStableStore(stable, g.ctx.Done())
+		err = raftlog.RestoreTerm(logs, stable, newest)
+	}
+	if err == nil {
 		err = g.cfg.OnDiskOpen(g.log, stable, g.hadState)
 	}
 	if err != nil {
@@ -201,6 +214,7 @@ func (g *Group) checkDisk(logs raft.LogStore, stable raft.StableStore, snaps raf
 func (g *Group) startRaft(stable raft.StableStore, snaps raft.SnapshotStore) error {
 	t := g.raftTimings()
 	logger := newLogger(g.cfg.Log)
+	g.terms.load(stable)
 	g.trans = transport.New(g.ctx, transport.Config{
 		Self:           g.cfg.Advertise,
 		Addresses:      g,
@@ -210,6 +224,11 @@ func (g *Group) startRaft(stable raft.StableStore, snaps raft.SnapshotStore) err
 		Synced:         g.log.WaitUntilSynced,
 		Leads:          g.replicatesTo,
 		Voters:         g.latestVoters,
+		Position:       g.position,
+		OnLeader:       g.terms.observe,
+		IsCopy:         g.IsCopy,
+		IsBehind:       g.isBehind,
+		MayStand:       g.mayStand,
 		MustYield:      g.mustYield,
 		Applied:        g.appliedIndex,
 		Compacted:      func() uint64 { return g.boundary.Position().Index },
@@ -224,7 +243,8 @@ func (g *Group) startRaft(stable raft.StableStore, snaps raft.SnapshotStore) err
 	// switch.
 	notices := make(chan bool, 8)
 	machine := termChecker{resultSkipper{g.fsm, &g.awaitedEntries, g.cfg.BeforeApply}}
-	r, err := newRaft(g.raftConfig(notices, logger), machine, g.log, stable, snaps, g.trans)
+	conf := g.raftConfig(notices, logger)
+	r, err := newRaft(conf, machine, g.log, transport.NameOwnVotes(stable, conf.LocalID), snaps, g.trans)
 	if err != nil {
 		_ = g.trans.Close()
 		if cause := g.fatal.Load(); cause != nil { // an entry could not be read
@@ -298,6 +318,14 @@ func (g *Group) appliedIndex() uint64 {
 		return r.AppliedIndex()
 	}
 	return 0
+}
+
+// position returns raft's term and the last index of its log, and zeros until raft runs.
+func (g *Group) position() (term, lastIndex uint64) {
+	if r := g.opened.Load(); r != nil {
+		return r.CurrentTerm(), r.LastIndex()
+	}
+	return 0, 0
 }
 
 // newRaft calls raft.NewRaft, which panics on some kinds of damage to the log. newRaft returns such a panic as an

@@ -114,7 +114,7 @@ func (g *Group) LeaderFaults(whyAlone string) (out []Fault) {
 			add(FaultCommit, "this node leads, and has committed nothing for %v of what is in its log", d.Round(time.Millisecond))
 		}
 	case raft.Follower:
-		if at := g.raft.LastContact(); at.IsZero() {
+		if at := g.lastContact(); at.IsZero() {
 			add(FaultLeader, "no leader was heard yet")
 		} else if d := time.Since(at); d > 3*t.Heartbeat {
 			add(FaultLeader, "no leader was heard for %v%s", d.Round(time.Millisecond), whyAlone)

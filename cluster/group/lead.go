@@ -189,7 +189,7 @@ func (g *Group) serve(r *Term) {
 		r.startLeaderTask(fn)
 	}
 	g.lead.mu.Unlock()
-	g.cfg.Log.Info("leading", "term", g.raft.CurrentTerm())
+	g.cfg.Log.Info("leading", "term", r.term)
 	g.updateProposalRoute()
 	<-ctx.Done()
 	r.wg.Wait()

@@ -74,7 +74,8 @@ func (g *Group) findProposalRoute() (term uint64, addr string) {
 // empty if it knows none.
 func (g *Group) Leader() (id, addr string) {
 	r := g.opened.Load()
-	if r == nil {
+	// A heartbeat of a later term shows that Raft's leader is deposed, even while Raft waits for its disk.
+	if r == nil || g.trans.LastHeartbeat().Term > r.CurrentTerm() {
 		return "", ""
 	}
 	a, i := r.LeaderWithID()

@@ -37,6 +37,16 @@ func (g *Group) raftTimings() Timings {
 	return t
 }
 
+// lastContact returns when this server last heard from a leader, or the zero time. Unlike Raft's LastContact, it includes
+// the heartbeats that have arrived while Raft's main loop was busy.
+func (g *Group) lastContact() time.Time {
+	contact := g.raft.LastContact()
+	if heartbeat := g.trans.LastHeartbeat(); heartbeat.At.After(contact) {
+		return heartbeat.At
+	}
+	return contact
+}
+
 // stallLimit returns for how long a leader whose machine responds may be silent.
 func (g *Group) stallLimit() time.Duration { return g.cfg.Timings.Heartbeat * 9 / 5 }
 
@@ -64,8 +74,8 @@ type leaderWatch struct {
 type leaderLoss struct {
 	leader  string
 	finding probe.Finding
-	// contact is when Raft had last heard from the leader before the probe. Once Raft reports another time, a leader
-	// has been heard again, and this record is obsolete.
+	// contact is Group.lastContact before the probe. Once that is another time, a leader has been heard again, and this
+	// record is obsolete.
 	contact time.Time
 	at      time.Duration
 }
@@ -78,7 +88,7 @@ func (w *leaderWatch) run(ctx context.Context) {
 	betweenHeartbeats := 2*w.g.raftTimings().Commit + lossPollEvery // see Timings.Commit
 	for paused := env.Paused(w.g.cfg.Awake); ctx.Err() == nil; {
 		gap := max(w.g.cfg.ProbeAfter(), betweenHeartbeats)
-		contact := w.g.raft.LastContact()
+		contact := w.g.lastContact()
 		if left := gap - time.Since(contact); left > 0 {
 			gap = left + time.Millisecond
 		} else if !contact.Equal(probed) {
@@ -133,7 +143,7 @@ func (w *leaderWatch) probeLeader(ctx context.Context, contact time.Time, paused
 // message arrives, and true once this process has run for stallLimit without one. The arguments are those of probeLeader.
 func (w *leaderWatch) outlastsStall(ctx context.Context, contact time.Time, paused time.Duration) bool {
 	for time.Since(contact)-(env.Paused(w.g.cfg.Awake)-paused) < w.g.stallLimit() {
-		if env.Sleep(ctx, w.g.cfg.Clock, lossPollEvery) != nil || !w.g.raft.LastContact().Equal(contact) {
+		if env.Sleep(ctx, w.g.cfg.Clock, lossPollEvery) != nil || !w.g.lastContact().Equal(contact) {
 			return false
 		}
 	}
@@ -152,10 +162,10 @@ func describeLoss(finding probe.Finding) string {
 // noLeader, it reports whether this node has neither heard nor been a leader since its start.
 func (w *leaderWatch) findsLost(leader string) bool {
 	if leader == noLeader {
-		return w.g.raft.LastContact().IsZero() && w.g.raft.State() != raft.Leader // a leader that steps down sets that time
+		return w.g.lastContact().IsZero() && w.g.raft.State() != raft.Leader // a leader that steps down sets that time
 	}
 	loss := w.loss.Load()
-	return loss != nil && loss.leader == leader && w.g.raft.LastContact().Equal(loss.contact) && w.g.NeedsElection(leader)
+	return loss != nil && loss.leader == leader && w.g.lastContact().Equal(loss.contact) && w.g.NeedsElection(leader)
 }
 
 func (w *leaderWatch) serveLeaderLost(_ context.Context, leader string) (bool, error) {

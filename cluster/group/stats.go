@@ -64,6 +64,9 @@ type Stats struct {
 	LogBytes uint64 `json:"log_bytes"`
 	// Pending counts the commands that are queued or in flight.
 	Pending int `json:"pending"`
+	// TermConflicts counts the terms in which this node has seen two leaders since its start. LastTermConflict describes the last.
+	TermConflicts    uint64 `json:"term_conflicts,omitempty"`
+	LastTermConflict string `json:"last_term_conflict,omitempty"`
 
 	// The fields below are set only on the leader.
 
@@ -92,10 +95,11 @@ func (g *Group) Stats() Stats {
 		BatchSizes: batches,
 		LogBytes:   g.log.BytesWritten(),
 	}
+	s.TermConflicts, s.LastTermConflict = g.terms.report()
 	g.prop.mu.Lock()
 	s.Pending = g.prop.queue.commands
 	g.prop.mu.Unlock()
-	switch at := g.raft.LastContact(); {
+	switch at := g.lastContact(); {
 	case s.State == "leader":
 		s.FollowerLags = g.followerLags()
 		if id := g.otherLeader.Load(); id != nil && !at.IsZero() {

@@ -31,11 +31,13 @@ type serverStatus struct {
 	// outOfContact is true if the server has lost its link with the leader, and has no links with a majority of the
 	// voters either. It must then not be given the leadership.
 	outOfContact bool
+	// isCopy is the server's Group.IsCopy.
+	isCopy bool
 }
 
 // caughtUp reports whether the server's log is recent enough: a lagging voter delays every
 // commit that needs it.
-func (w serverStatus) caughtUp() bool { return w.behind <= promoteBehindMax }
+func (w serverStatus) caughtUp() bool { return w.behind <= promoteBehindMax && !w.isCopy }
 
 // isReady reports whether the group can rely on the server for a quorum.
 func (w serverStatus) isReady() bool { return !w.starting && w.caughtUp() }
@@ -63,6 +65,7 @@ func (g *Group) requestStatus(ctx context.Context, s Server) (serverStatus, erro
 		disk:         wire.DiskState(resp.GetDiskState()),
 		id:           s.ID,
 		outOfContact: resp.GetOutOfContact(),
+		isCopy:       resp.GetCopy(),
 	}, nil
 }
 

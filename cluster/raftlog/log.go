@@ -191,9 +191,6 @@ type stableStore struct {
 	ended <-chan struct{}
 }
 
-// TermKey is the key under which raft stores its term.
-const TermKey = "CurrentTerm"
-
 func (s *stableStore) Set(key, val []byte) error {
 	if err := s.log.WaitForSync(nil); err != nil {
 		return err

@@ -132,6 +132,11 @@ func (s *tidySink) Close() error {
 	if errors.Is(err, os.ErrExist) { // the same snapshot was taken within this millisecond, and has its name
 		return s.store.finishWrite(s.ID(), err)
 	}
+	if err == nil { // raft syncs the files and the parent, but not the directory that names the files
+		if err = SyncDir(filepath.Join(s.store.dir, s.ID())); errors.Is(err, os.ErrNotExist) {
+			err = nil // it was cancelled, or is too old
+		}
+	}
 	if err == nil {
 		err = s.store.removeTwins(s.ID())
 	}

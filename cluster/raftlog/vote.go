@@ -6,6 +6,7 @@ import (
 	"errors"
 	"maps"
 	"os"
+	"slices"
 	"sync/atomic"
 
 	"github.com/cespare/xxhash/v2"
@@ -13,6 +14,13 @@ import (
 
 // voteKey is the only key of a VoteStore.
 var voteKey = []byte("state")
+
+// The keys under which raft stores its term and its last vote.
+const (
+	TermKey      = "CurrentTerm"
+	VoteTermKey  = "LastVoteTerm"
+	CandidateKey = "LastVoteCand"
+)
 
 // errNotFound has the text by which raft recognizes a key without a value.
 var errNotFound = errors.New("not found")
@@ -43,6 +51,8 @@ type vote struct {
 	// writing serializes the writes. It is not a mutex, behind which virtual time would not pass.
 	writing chan struct{}
 	closed  bool // guarded by writing
+	// voteTerm is the term of a vote whose candidate raft has yet to set. Only raft's main loop uses it.
+	voteTerm []byte
 }
 
 // readVote reads the state of store. found is false if store is empty.
@@ -120,10 +130,19 @@ func (v *vote) Get(key []byte) ([]byte, error) {
 	return value, nil
 }
 
+// Set stores a vote in one write. Raft sets its term first and its candidate second. After a crash in between, the
+// candidate of the former vote would count as the candidate of the new term (hashicorp/raft#661).
 func (v *vote) Set(key, value []byte) error {
+	if string(key) == VoteTermKey {
+		v.voteTerm = slices.Clone(value)
+		return nil
+	}
 	return v.update(func(s *voteState) {
 		values := map[string][]byte{}
 		maps.Copy(values, s.Values)
+		if string(key) == CandidateKey && v.voteTerm != nil {
+			values[VoteTermKey] = v.voteTerm
+		}
 		values[string(key)], s.Values = append([]byte{}, value...), values
 	})
 }

@@ -696,6 +696,7 @@ type FindResp struct {
 	HasCells     bool                   `protobuf:"varint,701,opt,name=has_cells,json=hasCells,proto3" json:"has_cells,omitempty"`               // its cluster has had a second cell; only from a leader
 	DiskState    uint32                 `protobuf:"varint,702,opt,name=disk_state,json=diskState,proto3" json:"disk_state,omitempty"`            // a DiskState
 	OutOfContact bool                   `protobuf:"varint,800,opt,name=out_of_contact,json=outOfContact,proto3" json:"out_of_contact,omitempty"` // the node has lost its link with the leader, and has none with a majority of the voters
+	Copy         bool                   `protobuf:"varint,1400,opt,name=copy,proto3" json:"copy,omitempty"`                                      // the node runs on a copy of its files, and votes only if all voters answer
 	// Only for a requester of another cell:
 	CellListed    bool     `protobuf:"varint,514,opt,name=cell_listed,json=cellListed,proto3" json:"cell_listed,omitempty"` // the cluster has a cell of the requester's name
 	Referrals     []string `protobuf:"bytes,515,rep,name=referrals,proto3" json:"referrals,omitempty"`                      // addresses of that cell's nodes or, if none is known, of the first cell's
@@ -886,6 +887,13 @@ func (x *FindResp) GetDiskState() uint32 {
 func (x *FindResp) GetOutOfContact() bool {
 	if x != nil {
 		return x.OutOfContact
+	}
+	return false
+}
+
+func (x *FindResp) GetCopy() bool {
+	if x != nil {
+		return x.Copy
 	}
 	return false
 }
@@ -4931,7 +4939,7 @@ const file_wire_peer_proto_rawDesc = "" +
 	"\x04addr\x18\x03 \x01(\tR\x04addr\x12\x16\n" +
 	"\x06expect\x18\x04 \x01(\rR\x06expect\x12\x14\n" +
 	"\x05empty\x18\x05 \x01(\bR\x05empty\x12\x13\n" +
-	"\x04cell\x18\xfe\x03 \x01(\tR\x04cell\"\xc1\x05\n" +
+	"\x04cell\x18\xfe\x03 \x01(\tR\x04cell\"\xd6\x05\n" +
 	"\bFindResp\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x12\n" +
@@ -4958,7 +4966,9 @@ const file_wire_peer_proto_rawDesc = "" +
 	"\thas_cells\x18\xbd\x05 \x01(\bR\bhasCells\x12\x1e\n" +
 	"\n" +
 	"disk_state\x18\xbe\x05 \x01(\rR\tdiskState\x12%\n" +
-	"\x0eout_of_contact\x18\xa0\x06 \x01(\bR\foutOfContact\x12 \n" +
+	"\x0eout_of_contact\x18\xa0\x06 \x01(\bR\foutOfContact\x12\x13\n" +
+	"\x04copy\x18\xf8\n" +
+	" \x01(\bR\x04copy\x12 \n" +
 	"\vcell_listed\x18\x82\x04 \x01(\bR\n" +
 	"cellListed\x12\x1d\n" +
 	"\treferrals\x18\x83\x04 \x03(\tR\treferrals\x12\x1e\n" +

@@ -11,6 +11,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
 
+	"github.com/baton-cluster/baton/cluster/raftlog"
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/test/rig"
 )
@@ -23,8 +24,11 @@ const (
 // raftServer is a real raft on a real Transport, for tests in virtual time.
 type raftServer struct {
 	*raft.Raft
+	id    raft.ServerID
 	trans *Transport
 	disk  *slowDisk
+	// running is the Raft, once it runs.
+	running atomic.Pointer[raft.Raft]
 }
 
 // slowDisk is a log store whose appends take time.
@@ -48,9 +52,10 @@ func startServers(t *testing.T, ids []string, serve func(*Transport, net.Conn)) 
 	for _, id := range ids {
 		config.Servers = append(config.Servers, raft.Server{ID: raft.ServerID(id), Address: raft.ServerAddress(id)})
 		addrs[id] = []string{id}
-		s := &raftServer{disk: &slowDisk{InmemStore: raft.NewInmemStore()}}
-		s.trans = New(t.Context(), Config{
-			Self: id, Addresses: idAddresses{}, Refused: func(error) {},
+		s := &raftServer{id: raft.ServerID(id), disk: &slowDisk{InmemStore: raft.NewInmemStore()}}
+		s.trans = New(t.Context(), withElectionDefaults(Config{
+			Position: s.position,
+			Self:     id, Addresses: idAddresses{}, Refused: func(error) {},
 			Dial: func(_ context.Context, addr string) (net.Conn, error) {
 				near, far := net.Pipe()
 				go serve(byID[addr].trans, far)
@@ -60,7 +65,7 @@ func startServers(t *testing.T, ids []string, serve func(*Transport, net.Conn)) 
 			Synced: func(uint64, <-chan struct{}) error { return nil }, Leads: func(raft.ServerID, uint64) bool { return false },
 			Applied: func() uint64 { return 0 }, Compacted: func() uint64 { return 0 },
 			Clock: env.OSClock{}, RPC: 3 * time.Second, Heartbeat: heartbeatTime, Log: hclog.NewNullLogger(),
-		})
+		}))
 		byID[id] = s
 	}
 	var servers []*raftServer
@@ -73,6 +78,7 @@ func startServers(t *testing.T, ids []string, serve func(*Transport, net.Conn)) 
 		var err error
 		s.Raft, err = raft.NewRaft(conf, &raft.MockFSM{}, s.disk, s.disk, snaps, s.trans)
 		rig.Must(t, err)
+		s.running.Store(s.Raft)
 		t.Cleanup(func() { rig.Must(t, s.Shutdown().Error()) })
 		servers = append(servers, s)
 	}
@@ -86,6 +92,25 @@ func startServers(t *testing.T, ids []string, serve func(*Transport, net.Conn)) 
 		s.disk.delay.Store(int64(diskTime))
 	}
 	return leader, followers
+}
+
+// withElectionDefaults fills in the callbacks for an intact server that is in term 0, unless c has them.
+func withElectionDefaults(c Config) Config {
+	if c.Position == nil {
+		c.Position = func() (uint64, uint64) { return 0, 0 }
+	}
+	c.OnLeader = func(uint64, raft.ServerID) {}
+	c.IsCopy = func() bool { return false }
+	c.IsBehind = func(raftlog.Position) bool { return false }
+	c.MayStand = func(raft.ServerID) bool { return true }
+	return c
+}
+
+func (s *raftServer) position() (term, lastIndex uint64) {
+	if r := s.running.Load(); r != nil {
+		return r.CurrentTerm(), r.LastIndex()
+	}
+	return 0, 0
 }
 
 func (s *raftServer) leads() bool { return s.State() == raft.Leader }

@@ -3,12 +3,15 @@ package transport
 import (
 	"io"
 	"sync"
+	"sync/atomic"
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
+
+	"github.com/baton-cluster/baton/cluster/raftlog"
 )
 
-// inboundGuard checks the leader's requests before raft sees them. Raft installs every snapshot
+// inboundGuard checks the requests of other servers before raft sees them. Raft installs every snapshot
 // that it is sent, and discards its log for it. A snapshot that is delayed or repeated would take
 // the state machine back, and lose entries that this server has acknowledged.
 type inboundGuard struct {
@@ -22,6 +25,15 @@ type inboundGuard struct {
 	appends   <-chan raft.RPC // the requests of append streams
 	onPreVote func(*raft.RequestPreVoteRequest)
 	mustYield func(raft.ServerID) bool // nil: nobody must
+	mayStand  func(raft.ServerID) bool
+	isBehind  func(raftlog.Position) bool
+	voters    func() []string
+	copy      copyCheck
+	onLeader  func(term uint64, id raft.ServerID)
+
+	position      func() (term, lastIndex uint64)
+	heartbeats    chan raft.RPC // holds a heartbeat that was answered, until raft takes it
+	lastHeartbeat atomic.Pointer[Heartbeat]
 
 	checked chan raft.RPC
 	closed  chan struct{}
@@ -29,11 +41,20 @@ type inboundGuard struct {
 	running sync.WaitGroup
 }
 
-func newInboundGuard(t raftNetwork, appends <-chan raft.RPC, onPreVote func(*raft.RequestPreVoteRequest), c Config) *inboundGuard {
+func newInboundGuard(
+	t raftNetwork,
+	appends <-chan raft.RPC,
+	onPreVote func(*raft.RequestPreVoteRequest),
+	check copyCheck,
+	c Config,
+) *inboundGuard {
 	g := &inboundGuard{
 		raftNetwork: t, applied: c.Applied, compacted: c.Compacted, pauseSnapshots: c.PauseSnapshots, space: c.DiskSpace, log: c.Log,
 		appends: appends, onPreVote: onPreVote, mustYield: c.MustYield, checked: make(chan raft.RPC), closed: make(chan struct{}),
+		mayStand: c.MayStand, isBehind: c.IsBehind, voters: c.Voters,
+		copy: check, onLeader: c.OnLeader, position: c.Position, heartbeats: make(chan raft.RPC, 1),
 	}
+	g.lastHeartbeat.Store(&Heartbeat{})
 	g.running.Go(g.run)
 	return g
 }
@@ -53,6 +74,7 @@ func (g *inboundGuard) run() {
 		select {
 		case rpc = <-g.raftNetwork.Consumer():
 		case rpc = <-g.appends:
+		case rpc = <-g.heartbeats:
 		case <-g.closed:
 			return
 		}
@@ -60,10 +82,15 @@ func (g *inboundGuard) run() {
 		case *raft.InstallSnapshotRequest:
 			g.handleSnapshot(rpc, req)
 		case *raft.AppendEntriesRequest:
+			g.onLeader(req.Term, raft.ServerID(req.ID))
 			trimAppend(req, g.compacted())
 			g.deliverIfFits(rpc, req.Entries)
 		case *raft.RequestPreVoteRequest:
 			g.handlePreVote(rpc, req)
+		case *raft.RequestVoteRequest:
+			g.handleVote(rpc, req)
+		case *raft.TimeoutNowRequest:
+			g.handleTimeoutNow(rpc, req)
 		default:
 			g.deliver(rpc)
 		}
@@ -75,15 +102,6 @@ func (g *inboundGuard) deliver(rpc raft.RPC) {
 	case g.checked <- rpc:
 	case <-g.closed:
 	}
-}
-
-func (g *inboundGuard) handlePreVote(rpc raft.RPC, req *raft.RequestPreVoteRequest) {
-	g.onPreVote(req)
-	if g.mustYield != nil && g.mustYield(raft.ServerID(req.ID)) {
-		rpc.Respond(&raft.RequestPreVoteResponse{Term: req.Term}, nil)
-		return
-	}
-	g.deliver(rpc)
 }
 
 // ask delivers a request, and waits for raft's response. It reports false if the transport was closed.

@@ -42,6 +42,7 @@ func TestSnapshotsAreChecked(t *testing.T) {
 				network,
 				nil,
 				nil,
+				copyCheck{},
 				Config{Applied: func() uint64 { return 100 }, PauseSnapshots: pause, Log: hclog.NewNullLogger()},
 			)
 			defer g.Close()
@@ -78,6 +79,7 @@ func TestNoSnapshotIsTakenDuringAnInstall(t *testing.T) {
 		network,
 		nil,
 		nil,
+		copyCheck{},
 		Config{Applied: func() uint64 { return 100 }, PauseSnapshots: pause, Log: hclog.NewNullLogger()},
 	)
 	defer g.Close()

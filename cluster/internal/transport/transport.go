@@ -1,6 +1,8 @@
 // Package transport wraps hashicorp/raft's network transport. It authenticates
 // and limits connections, dials servers by id at any of their addresses, and
 // adapts requests to slow links, restarted servers and unreachable servers.
+// It also keeps a term to one leader where raft alone would not: see
+// candidate.go, heartbeat.go, copy.go and deposed.go.
 package transport
 
 import (
@@ -11,6 +13,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
 
+	"github.com/baton-cluster/baton/cluster/raftlog"
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/wire"
 )
@@ -71,6 +74,16 @@ type Config struct {
 	Leads func(to raft.ServerID, term uint64) bool
 	// Voters returns the ids of the voters in raft's latest configuration.
 	Voters func() []string
+	// Position returns raft's term and the last index of its log.
+	Position func() (term, lastIndex uint64)
+	// OnLeader is called with the term and the sender of appends and heartbeats, inbound and outbound. It must not block.
+	OnLeader func(term uint64, id raft.ServerID)
+	// IsCopy reports whether this server may lack entries that it has acknowledged.
+	IsCopy func() bool
+	// IsBehind reports whether a log that ends at the given position is more up to date than this server's.
+	IsBehind func(raftlog.Position) bool
+	// MayStand reports whether this server starts an election at once when the given server, which may be itself, asks for that.
+	MayStand func(asker raft.ServerID) bool
 	// MustYield reports whether this server denies a candidate its pre-vote at present.
 	MustYield func(candidate raft.ServerID) bool
 	// Applied returns raft's applied index, and Compacted the last index of the newest snapshot
@@ -91,6 +104,7 @@ type Config struct {
 type Transport struct {
 	*holdingTransport
 	streams  *streamLayer
+	inbound  *inboundGuard
 	progress *progress
 	gone     map[raft.ServerID][]*raftConn // as of the last CloseConnsToRemovedServers
 }
@@ -99,10 +113,10 @@ type Transport struct {
 // no longer holds or delays requests.
 func New(ctx context.Context, c Config) *Transport {
 	streams := newStreamLayer(c.Self, c.RPC, c.Dial, c.Members, c.Refused)
-	var t raftNetwork = raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
+	network := raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
 		Stream: streams, ServerAddressProvider: c.Addresses, MaxPool: connsKept, Timeout: c.RPC, Logger: c.Log, MaxRPCsInFlight: inFlight,
 	})
-	t = &streamTransport{raftNetwork: t, layer: streams, dials: map[raft.ServerID]chan net.Conn{}}
+	var t raftNetwork = &streamTransport{raftNetwork: network, layer: streams, dials: map[raft.ServerID]chan net.Conn{}}
 	t = sizeLimiter{t}
 	t = voteRetrier{t, c.Clock, c.Heartbeat}
 	// The followers' timeouts for a lost leader differ by up to two heartbeat timeouts.
@@ -113,11 +127,14 @@ func New(ctx context.Context, c Config) *Transport {
 		limit:       2 * c.Heartbeat,
 		pending:     map[raft.ServerID]*pendingPreVote{},
 	}
-	t = newInboundGuard(preVotes, streams.appends, preVotes.observePreVote, c)
+	check := copyCheck{network: t, isCopy: c.IsCopy, members: c.Members, voters: c.Voters}
+	t = copyCandidate{newCandidateNamer(preVotes), check}
+	inbound := newInboundGuard(t, streams.appends, preVotes.observePreVote, check, c)
+	network.SetHeartbeatHandler(inbound.answerHeartbeat)
 	followers := &progress{pacer: newFollowerPacer(c.Clock, c.Voters), last: map[raft.ServerID]uint64{}}
-	t = syncedTransport{t, ctx, c.Synced, followers}
+	t = syncedTransport{inbound, ctx, c.Synced, followers}
 	t = pacedTransport{t, followers.pacer}
-	return &Transport{streams: streams, progress: followers, holdingTransport: &holdingTransport{
+	return &Transport{streams: streams, inbound: inbound, progress: followers, holdingTransport: &holdingTransport{
 		raftNetwork: t, ctx: ctx, clock: c.Clock, pollEvery: c.Heartbeat, wanted: c.Leads, away: map[raft.ServerID]absence{},
 	}}
 }

@@ -19,13 +19,13 @@ func (idAddresses) ServerAddr(id raft.ServerID) (raft.ServerAddress, error) { re
 
 // openTransport returns the transport of a server that answers every request.
 func openTransport(t *testing.T, self string, members func() Members, dial func(context.Context, string) (net.Conn, error)) *Transport {
-	tr := New(t.Context(), Config{
+	tr := New(t.Context(), withElectionDefaults(Config{
 		Self: self + ":1", Addresses: idAddresses{}, Dial: dial, Members: members, Refused: func(error) {},
 		Synced: func(uint64, <-chan struct{}) error { return nil }, Leads: func(raft.ServerID, uint64) bool { return true },
 		Voters:  func() []string { return nil },
 		Applied: func() uint64 { return 0 }, Compacted: func() uint64 { return 0 },
 		Clock: env.OSClock{}, RPC: testTime, Heartbeat: testTime, Log: hclog.NewNullLogger(),
-	})
+	}))
 	answered := make(chan struct{})
 	t.Cleanup(func() {
 		rig.Must(t, tr.Close())

@@ -44,7 +44,7 @@ func (t voteRetrier) RequestPreVote(
 }
 
 // TimeoutNow is retried too. A server starts an early election by sending it to itself, and an isolation has closed that
-// connection like all others. A duplicate costs at most an election.
+// connection like all others. The receiver refuses a duplicate.
 func (t voteRetrier) TimeoutNow(
 	to raft.ServerID,
 	addr raft.ServerAddress,

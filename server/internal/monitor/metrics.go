@@ -38,6 +38,7 @@ var (
 		"state",
 	)
 	metricTerm       = newMetricDesc("raft_term", "Raft's term.")
+	metricTwoLeaders = newMetricDesc("raft_terms_with_two_leaders_total", "Terms in which this node has seen two leaders. Must stay 0.")
 	metricCommit     = newMetricDesc("raft_commit_index", "Index of the last entry that is known to be committed.")
 	metricApplied    = newMetricDesc("raft_applied_index", "Index of the last entry that was applied.")
 	metricLast       = newMetricDesc("raft_last_index", "Index of the last entry in the log.")
@@ -200,6 +201,7 @@ func (src *Sources) collectRaft(to sink) {
 	to.gauge(metricVoters, float64(lost), "lost")
 	to.gauge(metricVoters, float64(src.Group.VotersMissing()), "missing")
 	to.gauge(metricTerm, float64(st.Term))
+	to.counter(metricTwoLeaders, st.TermConflicts)
 	to.gauge(metricCommit, float64(st.Commit))
 	to.gauge(metricApplied, float64(st.Applied))
 	to.gauge(metricLast, float64(st.Last))

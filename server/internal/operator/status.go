@@ -66,6 +66,8 @@ type nodeReport struct {
 	FsyncP99 int64       `json:"fsync_p99_us"`
 	Writes   uint64      `json:"log_writes"`
 	Batch    admin.Batch `json:"batch"`
+	// TermConflict is cluster.Stats.LastTermConflict.
+	TermConflict string `json:"term_conflict,omitempty"`
 	// Suspects holds the director's reasons for suspecting workers, by id. Only a leader has any.
 	Suspects  map[string]string     `json:"suspects,omitempty"`
 	Detection admin.DetectionCounts `json:"detection"`
@@ -78,6 +80,7 @@ func (o *Operator) localReport(context.Context, struct{}) (nodeReport, error) {
 		Batch:    admin.Batch{Entries: st.Entries, Commands: st.Commands},
 		Suspects: found.Suspects, Detection: admin.DetectionCounts{FalseAlarms: found.FalseAlarms, Fences: found.Fences},
 	}
+	r.TermConflict = st.LastTermConflict
 	for i, counted := 0, uint64(0); counted < st.BatchSizes.Count(); i++ {
 		counted += st.BatchSizes.Counts[i]
 		r.Batch.Histogram = append(
@@ -189,6 +192,7 @@ func (o *Operator) Status(ctx context.Context) admin.Status {
 	addAppFaults(&out, missingApps)
 	addCallFaults(&out, reports)
 	addDiskFaults(&out)
+	addTermFaults(&out, reports)
 	o.addEnds(&out)
 	addLinkFaults(&out, reports)
 	o.cfg.State.View(func(st *state.Reader) { out.BrokenLinks = listBrokenLinks(out.Nodes, reports, st.Cells().AnyWorker) })
@@ -283,6 +287,19 @@ func addDiskFaults(st *admin.Status) {
 		st.Healthy = false
 		n.Faults = append(n.Faults, admin.Fault{Code: admin.FaultDiskLow, Message: fmt.Sprintf(
 			"the disk of %s has only %d MB free: enlarge it, or delete sessions or other files", n.Name, n.Storage.DiskFreeBytes/1e6)})
+	}
+}
+
+// addTermFaults adds the faults of the nodes that have seen two leaders of one term. They are no faults of /readyz, because
+// the other nodes are no better off.
+func addTermFaults(st *admin.Status, reports map[string]nodeReport) {
+	for i := range st.Nodes {
+		n := &st.Nodes[i]
+		if conflict := reports[n.ID].TermConflict; conflict != "" {
+			st.Healthy = false
+			n.Faults = append(n.Faults, admin.Fault{Code: admin.FaultTwoLeaders, Message: conflict +
+				", so acknowledged writes may be lost: run `baton verify`, and see docs/operations/partitions.md#two-leaders-of-one-term"})
+		}
 	}
 }
 
