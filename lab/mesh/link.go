@@ -30,6 +30,8 @@ type Policy struct {
 	Loss, Dup float64
 	// StreamLoss is the probability that stream bytes wait as if TCP had to repeat them, and that a repeat is lost too.
 	StreamLoss float64
+	// StreamHold, if set, holds a third of the writes to streams for up to that long, so that streams overtake each other.
+	StreamHold time.Duration
 	// Reorder is the probability that a packet is held back for ReorderBy, so that
 	// those behind it overtake it. Streams ignore it.
 	Reorder float64
@@ -148,6 +150,9 @@ func (l *link) chunk(size int, dialled bool) time.Duration {
 	d := l.wait(l.policy) + l.pass(l.policy, time.Now(), size)
 	if dialled {
 		d += l.policy.Dialled
+	}
+	if hold := l.policy.StreamHold; hold > 0 && l.rng.IntN(3) == 0 {
+		d += time.Duration(l.rng.Int64N(int64(hold)))
 	}
 	for timeout := retransmitMin; timeout <= retransmitMax && l.rng.Float64() < l.policy.StreamLoss; timeout *= 2 {
 		d += timeout

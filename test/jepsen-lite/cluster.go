@@ -48,6 +48,7 @@ type cluster struct {
 
 	mu        sync.Mutex
 	procs     []*proc.Process
+	places    map[int]int       // the hosts that Place has given to nodes
 	expected  []bool            // the process was asked to end
 	names     map[string]string // of node ids
 	intervals map[intervalKey]check.OwnershipInterval
@@ -83,6 +84,7 @@ func newCluster(ctx context.Context, bin, dir string, nodes, cells, clients int,
 		spawner:   proc.NewSpawner(),
 		procs:     make([]*proc.Process, nodes),
 		expected:  make([]bool, nodes),
+		places:    map[int]int{},
 		names:     map[string]string{},
 		intervals: map[intervalKey]check.OwnershipInterval{},
 		live:      func() []string { return nil },
@@ -97,10 +99,11 @@ func newCluster(ctx context.Context, bin, dir string, nodes, cells, clients int,
 	for i := range nodes {
 		c.control = append(c.control, control.NewClient(c.socket(i)))
 	}
-	conf := mesh.Config{Seed: seed, Nodes: nodes, Clients: clients}
+	hosts := nodes + 1 // see Place
+	conf := mesh.Config{Seed: seed, Nodes: hosts, Clients: clients}
 	if spaces {
-		own, operator := mesh.Own(privateNet, nodes)
-		if c.spaces, err = netns.New(mesh.Hosts(privateNet, nodes, clients), own, operator); err != nil {
+		own, operator := mesh.Own(privateNet, hosts)
+		if c.spaces, err = netns.New(mesh.Hosts(privateNet, hosts, clients), own, operator); err != nil {
 			c.close()
 			return nil, fmt.Errorf("%w: %w", errNoSpaces, err)
 		}
@@ -204,10 +207,11 @@ func (c *cluster) args(i int) []string {
 			join = append(join, c.mesh.PublicMgmt(j))
 		}
 	}
+	at := c.hostOf(i)
 	return append(c.cellArgs(i),
 		"--name", mesh.Node(i), "--data", c.data(i), "--pki", c.pki, "--control", c.socket(i),
-		"--user-addr", c.mesh.RealUser(i), "--mgmt-addr", c.mesh.RealMgmt(i), "--redis-addr", c.mesh.RealRedis(i),
-		"--advertise-user-addr", c.mesh.PublicUser(i), "--advertise-mgmt-addr", c.mesh.PublicMgmt(i),
+		"--user-addr", c.mesh.RealUser(at), "--mgmt-addr", c.mesh.RealMgmt(at), "--redis-addr", c.mesh.RealRedis(at),
+		"--advertise-user-addr", c.mesh.PublicUser(at), "--advertise-mgmt-addr", c.mesh.PublicMgmt(at),
 		"--join", strings.Join(join, ","), "--bootstrap-expect", fmt.Sprint(c.voters),
 	)
 }

@@ -24,7 +24,7 @@ import (
 
 // SetFaults sends faults to the node's control socket.
 func (c *cluster) SetFaults(ctx context.Context, i int, f control.Faults) error {
-	if f.Full || f.SyncFails || f.Stalled || f.NoMemory {
+	if f.Full || f.SyncFails || f.Stalled || f.NoMemory || f.CrashAfterWrites > 0 {
 		c.expect(i)
 	}
 	return c.control[i].Set(ctx, f)

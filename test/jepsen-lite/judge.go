@@ -68,6 +68,7 @@ func (t *torture) checkRecords(r *report, limit time.Duration) {
 	ops := t.rec.Ops()
 	t.say("checking %d operations", len(ops))
 	t.complainOfRecords(check.Owners(ops, t.cluster.served(), t.cluster.nameOf())...)
+	t.complainOfRecords(t.cluster.checkTerms()...)
 	t.linear(ops, limit)
 	if err := t.cluster.mesh.DropErr(); err != nil {
 		t.complainOfRecords(check.Violation{Check: "harness", Detail: "the firewall: " + err.Error()})

@@ -179,7 +179,7 @@ func parse(args []string, stderr io.Writer) (options, bool, error) {
 		err = fmt.Errorf("%q is no flag", f.Arg(0))
 	case o.cells < 1 || o.cells > 1 && (o.nodes != cellSize*o.cells || kinds != "all" && kinds != "none"):
 		err = errors.New("want at least one cell; several cells have three nodes each, and all faults or none")
-	case o.duration < time.Second || o.nodes < 1 || o.nodes > mesh.NodesMax || o.clients < 1 || o.clients > mesh.ClientsMax || o.slots < 1 || o.accounts < 1 || o.think < 0:
+	case o.duration < time.Second || o.nodes < 1 || o.nodes >= mesh.NodesMax || o.clients < 1 || o.clients > mesh.ClientsMax || o.slots < 1 || o.accounts < 1 || o.think < 0:
 		err = errors.New("want a duration of at least 1s, 1 to 50 nodes and clients, and at least one slot")
 	}
 	return o, asJSON, err

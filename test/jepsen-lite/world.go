@@ -111,11 +111,27 @@ func (c *cluster) Kill(i int) error {
 	return nil
 }
 
+// Place makes node i start on the host of the mesh with the number at. The mesh has one host more than there are nodes.
+func (c *cluster) Place(i, at int) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.places[i] = at
+}
+
+func (c *cluster) hostOf(i int) int {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if at, isPlaced := c.places[i]; isPlaced {
+		return at
+	}
+	return i
+}
+
 // Start starts node i.
 func (c *cluster) Start(i int) error {
 	var enter func() (func() error, error)
 	if c.spaces != nil {
-		enter = func() (func() error, error) { return c.spaces.Join(mesh.Node(i)) }
+		enter = func() (func() error, error) { return c.spaces.Join(mesh.Node(c.hostOf(i))) }
 	}
 	p, err := c.spawner.Start(c.bin, c.args(i), c.logPath(i), enter)
 	if err != nil {

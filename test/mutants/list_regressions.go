@@ -78,6 +78,17 @@ var regressions = []Mutant{
 		},
 	},
 	{
+		Name:      "vote-under-address",
+		Invariant: "P2",
+		Fault:     "a node at the address of an election's winner gets that winner's votes again",
+		Storm:     "moved-addresses",
+		Complaint: `term \d+ has two leaders`,
+		Edits: []Edit{
+			{"cluster/internal/transport/candidate.go", "if isName(req.Addr) {", "if true {"},
+			{"cluster/internal/transport/candidate.go", "&& !isName(value) {", "&& false {"},
+		},
+	},
+	{
 		Name:       "uncommitted-entries-stay",
 		Invariant:  "P2",
 		Fault:      "a log with another term at the snapshot's index stays",

@@ -76,7 +76,28 @@ func (v *simDiskView) OpenVoteStore(string) (raftlog.VoteStore, error) {
 type simDiskVote struct{ simDiskMeta }
 
 func (v simDiskVote) Get(key []byte) ([]byte, error) { return v.GetStable(key) }
-func (v simDiskVote) Set(key, value []byte) error    { return v.SetStable(key, value) }
+
+func (v simDiskVote) Set(key, value []byte) error {
+	err := v.SetStable(key, value)
+	d := v.v.d
+	d.mu.Lock()
+	isLast := false
+	if err == nil && v.v.session == d.session && d.doomedVote > 0 {
+		d.doomedVote--
+		isLast = d.doomedVote == 0
+	}
+	if isLast {
+		d.session++
+		d.cutDatabase(100)
+	}
+	d.mu.Unlock()
+	if isLast {
+		d.told("crash-after-stable-write")
+		d.die()
+		return errPower
+	}
+	return err
+}
 
 func (v simDiskVote) GetUint64(key []byte) (uint64, error) {
 	value, err := v.Get(key)
@@ -146,6 +167,9 @@ func (s *simDiskSink) Write(b []byte) (int, error) {
 func (s *simDiskSink) Close() error {
 	s.snap.meta.Size = int64(len(s.snap.data))
 	d := s.v.d
+	if d.onSnapshot != nil {
+		d.onSnapshot()
+	}
 	err := s.v.commit(partLog, func() {
 		if n := len(d.snaps); n > 0 && d.snaps[n-1].meta.Index > s.snap.meta.Index {
 			d.violated("has completed the snapshot %s after the newer %s", s.snap.meta.ID, d.snaps[n-1].meta.ID)

@@ -50,10 +50,11 @@ type simDisk struct {
 	// shortLogs lets a start draw limits with which a node takes a snapshot every few seconds.
 	shortLogs bool
 
-	log      raft.LogStore                    // of the present start
-	check    func(raft.LogStore, []*raft.Log) // if set, it is called before each append
-	onAppend func()                           // so is this
-	appended int                              // entries, in all starts
+	log        raft.LogStore                    // of the present start
+	check      func(raft.LogStore, []*raft.Log) // if set, it is called before each append
+	onAppend   func()                           // so is this
+	onSnapshot func()                           // if set, it is called before a snapshot is completed
+	appended   int                              // entries, in all starts
 
 	session  int           // rises with each start of a process: an earlier one does nothing more
 	fail     error         // what writes come to
@@ -71,6 +72,8 @@ type simDisk struct {
 	doomedWriteBack error
 	// The next change of the list of segments is met by a crash.
 	doomedList bool
+	// doomedVote counts down the writes of the stable store. A crash follows the last. 0: none.
+	doomedVote int
 	lucky      bool              // no crash comes by itself
 	slow       time.Duration     // how long a sync takes at least
 	told       func(kind string) // counts what befell it
@@ -354,6 +357,13 @@ func (d *simDisk) doomList() {
 	d.doomedList = true
 }
 
+// doomVote has a crash follow so many further writes of the stable store.
+func (d *simDisk) doomVote(writes int) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.doomedVote = writes
+}
+
 // well reports that nothing has been wrong with it since the present start.
 func (d *simDisk) well() bool {
 	d.mu.Lock()
@@ -368,7 +378,7 @@ func (d *simDisk) repair() {
 }
 
 func (d *simDisk) repairLocked() {
-	d.fail, d.syncs, d.doomed, d.doomedList = nil, false, 0, false
+	d.fail, d.syncs, d.doomed, d.doomedList, d.doomedVote = nil, false, 0, false, 0
 	if d.stall != nil {
 		close(d.stall)
 	}

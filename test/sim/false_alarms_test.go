@@ -28,6 +28,9 @@ func TestNoFalseAlarm(t *testing.T) {
 		{"rough", "lan", (*stage).endureRoughRun, 2, 2, callTime},
 		{"overload", "lan", (*stage).endureOverload, 0, 0, callTime},
 		{"snapshot", "lan", (*stage).endureSnapshotTransfer, 0, 0, callTime},
+		{"slow-followers", "lan", (*stage).endureSlowFollowers, 0, 0, patience},
+		{"all-disks", "lan", (*stage).endureStallOfAllDisks, 0, 0, patience},
+		{"needed-snapshot", "lan", (*stage).endureSnapshotForTheQuorum, 0, 2, patience},
 		{"loss10", "lan", func(s *stage) { s.endureEqualLoss(0.1) }, 8, 8, patience},
 		{"loss20", "lan", func(s *stage) { s.endureEqualLoss(0.2) }, 8, 48, patience},
 		{"far-leader", "wan", func(s *stage) { s.endureDistance(s.leader()) }, 0, 0, callTime},
@@ -82,6 +85,43 @@ func (s *stage) endureRoughRun() {
 	}
 }
 
+// endureSlowFollowers lets each append of both followers take longer than the leader's lease and Raft's timeouts.
+func (s *stage) endureSlowFollowers() {
+	for _, m := range s.followers() {
+		m.disk.slowDown(4500 * time.Millisecond)
+	}
+	time.Sleep(30 * time.Second)
+}
+
+func (s *stage) endureStallOfAllDisks() {
+	for _, m := range s.machines {
+		m.disk.break_(nil, true)
+	}
+	time.Sleep(15 * time.Second)
+	for _, m := range s.machines {
+		m.disk.repair()
+	}
+}
+
+// endureSnapshotForTheQuorum leaves the leader alone with a follower whose Raft is busy with a snapshot.
+func (s *stage) endureSnapshotForTheQuorum() {
+	leader, followers := s.leader(), s.followers()
+	behind := followers[0]
+	behind.stop(true)
+	s.trimLogAfterLargeWrites(leader)
+	installs := make(chan struct{})
+	behind.disk.onSnapshot = sync.OnceFunc(func() {
+		close(installs)
+		time.Sleep(8 * time.Second)
+	})
+	behind.boot()
+	<-installs
+	followers[1].stop(true)
+	time.Sleep(12 * time.Second)
+	followers[1].boot()
+	s.expectSnapshot()
+}
+
 // endureEqualLoss lasts so long that chance cannot double the counts.
 func (s *stage) endureEqualLoss(share float64) {
 	s.shapeAllNodes(withLoss(share))
@@ -121,19 +161,28 @@ func (s *stage) endureOverload() {
 
 // endureSnapshotTransfer adds a node, whose snapshot fills the link from the leader for some seconds.
 func (s *stage) endureSnapshotTransfer() {
-	const valueBytes, values, bytesPerSecond = 256 << 10, 16, 1 << 20
 	leader := s.leader()
+	s.trimLogAfterLargeWrites(leader)
+	joiner := &machine{w: s.world, name: "n5", ip: "127.0.1.5"}
+	s.addMachine(joiner)
+	s.net.shape(leader.ip, joiner.ip, func(l *link) { l.bytesPerSecond = 1 << 20 })
+	joiner.boot()
+	s.expectSnapshot()
+}
+
+// trimLogAfterLargeWrites stores 4 MiB, which a node that lacks them can get only in a snapshot.
+func (s *stage) trimLogAfterLargeWrites(owner *machine) {
+	const valueBytes, values = 256 << 10, 16
 	for i := range values {
-		session := s.openAt(fmt.Sprint("large", i), leader, time.Hour)
+		session := s.openAt(fmt.Sprint("large", i), owner, time.Hour)
 		_, err := session.Put(s.c.within(patience), "k", randomBytes(valueBytes))
 		rig.Must(s.t, err)
 	}
 	newNemesis(s.world, nil).erase()() // an erasure trims the log
 	time.Sleep(15 * time.Second)
-	joiner := &machine{w: s.world, name: "n5", ip: "127.0.1.5"}
-	s.addMachine(joiner)
-	s.net.shape(leader.ip, joiner.ip, func(l *link) { l.bytesPerSecond = bytesPerSecond })
-	joiner.boot()
+}
+
+func (s *stage) expectSnapshot() {
 	s.healthy()
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -2,6 +2,7 @@ package sim
 
 import (
 	"sync"
+	"time"
 
 	"github.com/cespare/xxhash/v2"
 	"github.com/hashicorp/raft"
@@ -13,11 +14,22 @@ import (
 //
 // At each append it checks Raft's log matching property: all logs that have an entry have the same entry before it. So
 // two logs that share a committed entry agree on all earlier ones, also on those that are trimmed before the run ends.
+//
+// It also checks that no term has two leaders, at once or in turn. Raft begins each leadership with a no-op, and logs no
+// other.
 type logBook struct {
 	w *world
 
 	mu      sync.Mutex
 	entries map[raftlog.Position]loggedEntry
+	leaders map[uint64]leadership // by term
+}
+
+// leadership describes the no-op with which a leader has begun. The first node to append it is that leader.
+type leadership struct {
+	node  string
+	index uint64
+	began time.Time
 }
 
 // loggedEntry describes an entry as the first log has stored it.
@@ -28,7 +40,7 @@ type loggedEntry struct {
 }
 
 func newLogBook(w *world) *logBook {
-	return &logBook{w: w, entries: map[raftlog.Position]loggedEntry{}}
+	return &logBook{w: w, entries: map[raftlog.Position]loggedEntry{}, leaders: map[uint64]leadership{}}
 }
 
 // checkAppend is called before node appends entries to log.
@@ -44,6 +56,9 @@ func (b *logBook) checkAppend(node string, log raft.LogStore, entries []*raft.Lo
 	defer b.mu.Unlock()
 	termBefore := before.Term
 	for _, e := range entries {
+		if e.Type == raft.LogNoop {
+			b.checkLeader(node, e)
+		}
 		at := raftlog.Position{Index: e.Index, Term: e.Term}
 		first, known := b.entries[at]
 		switch sum := xxhash.Sum64(e.Data); {
@@ -62,6 +77,17 @@ func (b *logBook) checkAppend(node string, log raft.LogStore, entries []*raft.Lo
 			)
 		}
 		termBefore = e.Term
+	}
+}
+
+// checkLeader is called with each no-op that node appends. b.mu is held.
+func (b *logBook) checkLeader(node string, noop *raft.Log) {
+	first, known := b.leaders[noop.Term]
+	if !known {
+		b.leaders[noop.Term] = leadership{node, noop.Index, noop.AppendedAt}
+	} else if first.index != noop.Index || !first.began.Equal(noop.AppendedAt) {
+		b.w.violation("term %d has two leaders: %s has led it from entry %d, and %s logs another beginning at entry %d",
+			noop.Term, first.node, first.index, node, noop.Index)
 	}
 }
 

@@ -222,6 +222,9 @@ var faults = []fault{
 	{"lost-segment", func(n *nemesis) func() { return n.damage((*simDisk).loseSegment) }},
 	{"damaged-database", func(n *nemesis) func() { return n.damageDatabase() }},
 	{"deposed-leaders", func(n *nemesis) func() { return n.deposeLeaders() }},
+	{"moved-addresses", func(n *nemesis) func() { return n.moveAddresses() }},
+	{"late-votes", func(n *nemesis) func() { return n.lateVotes() }},
+	{"crash-in-vote", func(n *nemesis) func() { return n.crashInVote() }},
 	{"drain", func(n *nemesis) func() {
 		m := n.machine()
 		n.w.note("drain %s", m.name)

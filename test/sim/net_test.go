@@ -68,6 +68,8 @@ type link struct {
 	late      float64 // the part of the large writes to streams that is diverted; see lateCopies
 	loss, dup float64 // streams repeat what is lost, and drop duplicates; see retransmit
 	dials     dialFate
+	// raftDelayMax, if set, holds some writes to Raft's streams for up to that long; see lateVotes.
+	raftDelayMax time.Duration
 	// segmentBytesMax, if set, stops a stream at its first larger write, as a path that drops large packets does.
 	segmentBytesMax int
 	// bytesPerSecond, if set, is the rate that the link's streams share. Their queue is empty at busyUntil.

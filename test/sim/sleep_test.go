@@ -55,7 +55,7 @@ func (c *client) visit(secret []byte, l *ledger) {
 
 // readAtNode queries a session's count and items through a random node.
 func (c *client) readAtNode(ctx context.Context, rng *rand.Rand, l *ledger) {
-	node := c.w.machines[rng.IntN(machinesCount)].running()
+	node := c.w.machines[rng.IntN(len(c.w.machines))].running()
 	if node == nil {
 		return
 	}

@@ -188,7 +188,8 @@ type stream struct {
 	peer          *stream
 	dial          dial // that made the connection
 	// greeted is set by the first write, and forCalls if that began a connection for calls between nodes.
-	greeted, forCalls atomic.Bool
+	// forRaft is set at both ends of a connection of Raft.
+	greeted, forCalls, forRaft atomic.Bool
 
 	mu          sync.Mutex
 	cond        *sync.Cond
@@ -239,6 +240,7 @@ func (s *stream) Write(b []byte) (int, error) {
 	s.n.countSent(s.host, s.remote, len(b))
 	if !s.greeted.Swap(true) { // the handshake names the protocol, also with TLS
 		s.forCalls.Store(bytes.Contains(b, []byte(rpcnet.ALPNPeer)))
+		s.forRaft.Store(s.peer.forRaft.Load() || bytes.Contains(b, []byte(rpcnet.ALPNRaft)))
 	} else if delay := s.n.drawLateness(s.host, s.remote, len(b)); delay > 0 && s.forCalls.Load() {
 		s.divert(b, delay)
 		return len(b), nil
@@ -256,6 +258,9 @@ func (s *stream) Write(b []byte) (int, error) {
 // send puts a segment on its way to the other end, once there is space.
 func (s *stream) send(seg segment) error {
 	d := s.n.transitStream(s.host, s.remote)
+	if s.forRaft.Load() && d >= 0 {
+		d += s.n.drawRaftDelay(s.host, s.remote)
+	}
 	p := s.peer
 	for {
 		s.mu.Lock()

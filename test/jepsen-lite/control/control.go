@@ -35,6 +35,8 @@ type Faults struct {
 	Stalled bool `json:"stalled,omitempty"`
 	// NoMemory: the process uses up its memory, and ends over that.
 	NoMemory bool `json:"no_memory,omitempty"`
+	// CrashAfterWrites, if set, kills the process after so many further writes of Raft's stable store.
+	CrashAfterWrites int `json:"crash_after_writes,omitempty"`
 	// Rate of the node's clock, RateMin to RateMax; 0 is 1.
 	Rate float64 `json:"rate,omitempty"`
 	// Wall is what the wall clock is wrong by.
@@ -74,6 +76,15 @@ const (
 // Notices is the file in which the node with that socket keeps its notices of death, one
 // a line, the current one last.
 func Notices(socket string) string { return socket + ".notices" }
+
+// Terms is the file in which the node with that socket keeps a Leadership for each term that it has led, one a line.
+func Terms(socket string) string { return socket + ".terms" }
+
+// Leadership says that a process has led a term.
+type Leadership struct {
+	Term    uint64 `json:"term"`
+	Process int    `json:"process"`
+}
 
 // Client talks to one node's socket.
 type Client struct{ http *http.Client }

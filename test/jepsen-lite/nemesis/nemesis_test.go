@@ -59,6 +59,7 @@ type world struct {
 	drains [3]bool
 	faults [3]control.Faults
 	apps   appsDown
+	moved  [3]bool // to another address
 	links  map[[2]string]mesh.Policy
 	bad    []string
 	cut    int // SetLink calls that blocked
@@ -130,7 +131,15 @@ func (w *world) Kill(n int) error {
 	w.paused[n] = false
 	return nil
 }
-func (w *world) Start(n int) error  { w.flip(&w.up, n, true, "started twice"); return nil }
+func (w *world) Start(n int) error { w.flip(&w.up, n, true, "started twice"); return nil }
+func (w *world) Place(n, at int) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.up[n] {
+		w.bad = append(w.bad, "placed while it runs")
+	}
+	w.moved[n] = at != n
+}
 func (w *world) Pause(n int) error  { w.flip(&w.paused, n, true, "paused twice"); return nil }
 func (w *world) Resume(n int) error { w.flip(&w.paused, n, false, "resumed twice"); return nil }
 func (w *world) Drain(_ context.Context, n int) error {
@@ -162,6 +171,9 @@ func (w *world) SetLink(from, to string, p mesh.Policy) {
 func (w *world) leftBehind() (faults []string) {
 	if w.up != [3]bool{true, true, true} || w.paused != [3]bool{} || w.drains != [3]bool{} || w.faults != [3]control.Faults{} {
 		faults = append(faults, fmt.Sprintf("up %v, paused %v, draining %v, faults %v", w.up, w.paused, w.drains, w.faults))
+	}
+	if w.moved != [3]bool{} {
+		faults = append(faults, fmt.Sprint("moved ", w.moved))
 	}
 	if w.apps != (appsDown{}) {
 		faults = append(faults, fmt.Sprint("apps down ", w.apps))

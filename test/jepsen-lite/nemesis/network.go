@@ -61,6 +61,7 @@ func add(a, b mesh.Policy) mesh.Policy {
 		Dialled:     max(a.Dialled, b.Dialled),
 		Loss:        max(a.Loss, b.Loss),
 		StreamLoss:  max(a.StreamLoss, b.StreamLoss),
+		StreamHold:  max(a.StreamHold, b.StreamHold),
 		Dup:         max(a.Dup, b.Dup),
 		Reorder:     max(a.Reorder, b.Reorder),
 		Rate:        stricter(a.Rate, b.Rate),

@@ -68,6 +68,9 @@ const (
 	OldProofs  Kind = "old-proofs"   // the proofs that former incarnations have ended are sent again and again
 	AppDeploy  Kind = "app-deploy"   // each app replaced by a new process, repeatedly
 	AppKill    Kind = "app-kill"     // SIGKILL of one app or all apps, repeatedly
+	Readdress  Kind = "readdress"    // a node misses an election, then all restart at new addresses and at each other's
+	LateVotes  Kind = "late-votes"   // during elections, what a node sends and gets over TCP is seconds late, and out of order
+	CrashVote  Kind = "crash-vote"   // during an election, a node crashes after one of its writes of term and vote
 	Stuck      Kind = "stuck-leader" // the leader isolated while its disk stalls, so that it cannot step down
 )
 
@@ -77,6 +80,7 @@ var Kinds = []Kind{
 	Sever, MoveLead, MoveVote, Drain, Migrate, Roll, KillAll, PauseKill, Flap, KillTwice, FenceLate, Late, Oversleep,
 	Reorder, Rate, DiskFull, SyncFail, DiskStall, FlipLog, FlipSnap, CutFile, LoseFile, Wipe, Skew, Step, Sleep, Jobs,
 	NoMemory, Alone, Service, OldProofs, NoDialIn, NoDialOut, NoDialLink, Estrange, LossyNode, AppDeploy, AppKill,
+	Readdress, LateVotes, CrashVote,
 }
 
 // OptionalKinds lists the faults that a plan has only on request.

@@ -26,6 +26,8 @@ type World interface {
 	OwnerOf(ctx context.Context, id string, ask int) (int, error)
 	Kill(node int) error
 	Start(node int) error
+	// Place gives a node that does not run the address of another, or with Nodes() an address that no node has had.
+	Place(node, at int)
 	Stop(ctx context.Context, node int) error // in order, waits until it ended
 	// KillSupervisor ends the process that would report the end of a node.
 	KillSupervisor(node int) error
@@ -242,6 +244,12 @@ func (r *Runner) inflict(ctx context.Context, f Fault, node int) {
 		r.disturbApps(ctx, f, rng)
 	case Stuck:
 		r.stallLeader(ctx, f)
+	case Readdress:
+		r.readdress(ctx, rng)
+	case LateVotes:
+		r.lateVotes(ctx, f, node)
+	case CrashVote:
+		r.crashInVote(ctx, node, rng)
 	case Sleep:
 		r.asleep(ctx, f, node)
 	default:

@@ -29,10 +29,12 @@ type stableStore struct {
 }
 
 func (st stableStore) Set(key, val []byte) error {
+	defer st.s.countStableWrite()
 	return st.s.write(func() error { return st.StableStore.Set(key, val) })
 }
 
 func (st stableStore) SetUint64(key []byte, val uint64) error {
+	defer st.s.countStableWrite()
 	return st.s.write(func() error { return st.StableStore.SetUint64(key, val) })
 }
 

@@ -111,6 +111,7 @@ func parse(args []string, s *switches, out io.Writer) (cfg server.Config, socket
 	cfg.HoldNotice = func(n server.DeathNotice) { hold(n, control.Notices(socket)) }
 	cfg.ReplaceDeadAfter, cfg.SleepAfter = replaceDeadAfter, control.SleepAfter
 	cfg.Log = slog.New(slog.NewTextHandler(out, &slog.HandlerOptions{Level: slog.LevelWarn}))
+	cfg.Log = slog.New(termRecorder{cfg.Log.Handler(), control.Terms(socket)})
 	if events != "" {
 		reportEvents(&cfg, events)
 	}
@@ -123,17 +124,18 @@ func hold(n server.DeathNotice, file string) {
 	if err := supervise.Hold(supervise.Notice(n)); err != nil {
 		slog.Warn("no supervisor will report the end of this process", "err", err)
 	}
-	line, err := json.Marshal(n)
-	if err == nil {
-		var f *os.File
-		if f, err = os.OpenFile(file, os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o600); err == nil {
-			_, err = f.Write(append(line, '\n'))
-			err = errors.Join(err, f.Close())
-		}
-	}
-	if err != nil {
+	if err := appendLine(file, n); err != nil {
 		slog.Warn("a notice is not kept", "err", err)
 	}
+}
+
+// appendLine appends v to a file, as a line of JSON.
+func appendLine(file string, v any) error {
+	f, err := os.OpenFile(file, os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o600)
+	if err != nil {
+		return err
+	}
+	return errors.Join(json.NewEncoder(f).Encode(v), f.Close())
 }
 
 // replaceDeadAfter lets a spare have a dead voter's vote within a run.

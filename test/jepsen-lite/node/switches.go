@@ -81,6 +81,18 @@ func (s *switches) write(fn func() error) error {
 	return fn()
 }
 
+// countStableWrite kills the process if that was its last write; see control.Faults.CrashAfterWrites. It keeps the lock, so a
+// change of the faults that succeeds shows that the process will go on.
+func (s *switches) countStableWrite() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.now.CrashAfterWrites == 1 {
+		_ = syscall.Kill(os.Getpid(), syscall.SIGKILL)
+		select {}
+	}
+	s.now.CrashAfterWrites = max(s.now.CrashAfterWrites-1, 0)
+}
+
 // serve answers on the socket at path until the process ends.
 func (s *switches) serve(path string) error {
 	if err := os.Remove(path); err != nil && !errors.Is(err, os.ErrNotExist) {
