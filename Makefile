@@ -77,7 +77,7 @@ LONGEST = ./server ./cluster ./cli ./store
 PACKAGES_AT_ONCE ?= 3
 
 # Packages whose tests start nodes. Of these, make test runs only QUICK_CLUSTER_TESTS.
-NODE_PACKAGES = ./server ./cluster ./cli ./test/application ./backend ./examples/agent ./test/logins ./gateway/httpapi ./test/alerts ./test/backup ./test/bench/scenario ./test/damage ./test/deploy ./test/disk ./test/erasure ./test/install ./test/matrix ./test/lines ./test/paths ./test/sim ./test/traces ./test/tutorials ./test/upgrade
+NODE_PACKAGES = ./server ./cluster ./cli ./test/application ./backend ./examples/agent ./test/logins ./gateway/httpapi ./test/alerts ./test/backup ./test/bench/scenario ./test/damage ./test/deploy ./test/disk ./test/erasure ./test/install ./test/matrix ./test/lines ./test/paths ./test/recorded ./test/sim ./test/traces ./test/tutorials ./test/upgrade
 QUICK_CLUSTER_TESTS = ^Test(ThreeNodesFormOneCluster|ProposeFromEveryNode|LeaderKilledMidLoad|RestartOfAllWithData)$$
 
 MODULE = github.com/baton-cluster/baton
