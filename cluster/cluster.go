@@ -120,7 +120,7 @@ func Open(ctx context.Context, config Config) (*Cluster, error) {
 		decisions:    make(chan jumpDecision),
 	}
 	c.group.WhileLeader(c.timeKeeper.run)
-	c.group.WhileLeader(c.riseToPeerLevel)
+	c.group.WhileLeader(c.Levels.riseToPeerLevel)
 	c.group.WhileLeader(c.Levels.completeIfBegun)
 	c.fsm.Subscribe(c.onApplied)
 	if err := c.openGroup(); err != nil {
