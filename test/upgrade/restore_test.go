@@ -75,43 +75,10 @@ func askRedis(t *testing.T, addr, command string) string {
 	return strings.TrimSpace(reply[1:])
 }
 
-// oldClients are the programs of testdata/clients, on the SDKs of the old release.
-type oldClients struct {
-	tree, goProgram, python string
-	token, appToken         string
-}
-
 // copyInto replaces a directory of an old source tree by that of this tree.
 func copyInto(t *testing.T, tree, dir string) {
 	rig.Must(t, os.RemoveAll(filepath.Join(tree, dir)))
 	rig.Must(t, os.CopyFS(filepath.Join(tree, dir), os.DirFS(filepath.Join(root, dir))))
-}
-
-func buildOldClients(t *testing.T, tree string) *oldClients {
-	const source = "test/upgrade/testdata/clients"
-	copyInto(t, tree, source)
-	run(t, tree, "cp", source+"/clients.mjs", "sdk/typescript") // a package can import itself by its name
-	run(t, tree, "make", "sdk")
-	python, err := filepath.Abs(filepath.Join(root, "bin/python-env/bin/python"))
-	rig.Must(t, err)
-	return &oldClients{tree: tree, goProgram: buildPackage(t, tree, source), python: python}
-}
-
-// play runs each program once. Each checks that it finds what the rounds before have left.
-func (o *oldClients) play(c *cluster, round string) {
-	for _, args := range [][]string{
-		{o.goProgram}, {"node", "sdk/typescript/clients.mjs"}, {o.python, "test/upgrade/testdata/clients/clients.py"},
-	} {
-		cmd := exec.CommandContext(c.ctx, args[0], append(args[1:], round)...)
-		cmd.Dir = o.tree
-		cmd.Env = []string{
-			"BATON_NODES=" + strings.Join(c.WebURLs(), ","), "USER_ADDRS=" + strings.Join(c.UserAddrs(0), ","), "BATON_PKI=" + c.PKI,
-			"BATON_TOKEN=" + o.token, "BATON_APP_TOKEN=" + o.appToken, "PYTHONPATH=sdk/python/src",
-		}
-		if out, err := cmd.CombinedOutput(); err != nil {
-			c.t.Fatalf("round %s of %v: %v\n%s", round, args, err, out)
-		}
-	}
 }
 
 // restoreWith follows docs/operations/upgrading.md: it saves a backup, stops the nodes, and starts a build on new directories.
@@ -136,13 +103,13 @@ func (c *cluster) restoreWith(build string) {
 	rig.Must(c.t, c.Run(c.ctx))
 }
 
-// After a restore of the old release's backup, nothing is lost or doubled, and the old SDKs go on.
+// After a restore of the old release's backup, nothing is lost or doubled.
 func TestWayFromTheOldRelease(t *testing.T) {
 	const source = "test/upgrade/testdata/work"
 	current := buildPackage(t, root, source)
 	tree := checkOutRelease(t, refusedRelease)
 	copyInto(t, tree, source)
-	old, clients := buildPackage(t, tree, source), buildOldClients(t, tree)
+	old := buildPackage(t, tree, source)
 	ctx, cancel := context.WithTimeout(t.Context(), hangLimit)
 	defer cancel()
 
@@ -152,8 +119,6 @@ func TestWayFromTheOldRelease(t *testing.T) {
 	redis, err := c.EnableRedis()
 	rig.Must(t, err)
 	rig.Must(t, c.Run(ctx))
-	clients.token, clients.appToken = c.run("token create web --role backend"), c.run("token create app --role app")
-	clients.play(c, "1")
 	revoked := c.run("token create former --role backend")
 	c.run("token revoke former")
 	c.run("clients disconnect mallory")
@@ -170,7 +135,6 @@ func TestWayFromTheOldRelease(t *testing.T) {
 
 	t.Setenv("WORK", "")
 	c.restoreWith(current)
-	clients.play(c, "2")
 	c.checkTokenIsRefused(revoked)
 	c.awaitOutput("clients revocations", "mallory")
 	ttl, _ := strconv.Atoi(askRedis(t, redis[1], "TTL visits"))

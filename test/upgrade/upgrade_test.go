@@ -1,28 +1,25 @@
-// Package upgrade_test rolls a live cluster between this build and a test build with one more feature level. It also
-// checks that this build and an unsupported release refuse each other.
+// Package upgrade_test rolls a live cluster between the former release and this build, and runs the programs of that
+// release against this build.
 package upgrade_test
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
-	"encoding/json"
-	"fmt"
 	"io/fs"
 	"maps"
 	"math/rand/v2"
 	"os"
 	"os/exec"
 	"path/filepath"
-	"slices"
 	"strings"
-	"sync/atomic"
 	"testing"
 	"time"
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/cluster/datadir"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/lab/localcluster"
 	"github.com/baton-cluster/baton/pki"
@@ -30,14 +27,16 @@ import (
 )
 
 const (
-	root     = "../.."
-	sessions = 12
-	// refusedRelease is the last release whose feature level is below wire.OldestLevel.
+	root = "../.."
+	// formerCommit is release 0.7, and formerLevel its feature level.
+	formerCommit = "095514cf"
+	formerLevel  = 6
+	// refusedRelease is the last release whose nodes cannot run beside this build.
 	refusedRelease = "0.6.0"
 	// hangLimit bounds each part of the test after the builds.
-	hangLimit = 5 * time.Minute
+	hangLimit = 10 * time.Minute
 	// finalizeTime is about as long as a finalization takes.
-	finalizeTime = 10 * time.Millisecond
+	finalizeTime = 40 * time.Millisecond
 )
 
 func run(t *testing.T, dir string, args ...string) {
@@ -50,38 +49,19 @@ func run(t *testing.T, dir string, args ...string) {
 }
 
 // buildProgram builds the program of a source tree, and returns its path.
-func buildProgram(t *testing.T, tree string, flags ...string) string {
-	return buildPackage(t, tree, "cmd/baton", flags...)
-}
+func buildProgram(t *testing.T, tree string) string { return buildPackage(t, tree, "cmd/baton") }
 
-func buildPackage(t *testing.T, tree, dir string, flags ...string) string {
+// buildPackage builds a directory of a source tree, or a package that the tree depends on.
+func buildPackage(t *testing.T, tree, pkg string) string {
 	if os.Getenv("BATON_UPGRADE") == "" {
 		t.Skip("builds several programs: make test-upgrade")
 	}
-	program := filepath.Join(t.TempDir(), "baton")
-	run(t, tree, slices.Concat([]string{"go", "build", "-trimpath", "-o", program}, flags, []string{"./" + dir})...)
-	return program
-}
-
-// buildNextLevel builds this tree with one more feature level. That build treats SetLimits.tuning as a field of the new level.
-func buildNextLevel(t *testing.T) string {
-	source, err := filepath.Abs(filepath.Join(root, "internal/wire/level.go"))
-	rig.Must(t, err)
-	text, err := os.ReadFile(source)
-	rig.Must(t, err)
-	declaration := fmt.Sprint("FeatureLevel = ", wire.FeatureLevel)
-	before, after, found := strings.Cut(string(text), declaration)
-	if !found {
-		t.Fatalf("%s lacks %q", source, declaration)
+	if _, err := os.Stat(filepath.Join(tree, pkg)); err == nil {
+		pkg = "./" + pkg
 	}
-	const newField = `func init() { fieldLevels["baton.wire.v1.SetLimits.tuning"] = FeatureLevel }`
-	dir := t.TempDir()
-	edited, overlay := filepath.Join(dir, "level.go"), filepath.Join(dir, "overlay.json")
-	rig.Must(t, os.WriteFile(edited, []byte(before+declaration+" + 1"+after+newField), 0o600))
-	replacements, err := json.Marshal(map[string]map[string]string{"Replace": {source: edited}})
-	rig.Must(t, err)
-	rig.Must(t, os.WriteFile(overlay, replacements, 0o600))
-	return buildProgram(t, root, "-overlay", overlay)
+	program := filepath.Join(t.TempDir(), "baton")
+	run(t, tree, "go", "build", "-trimpath", "-o", program, pkg)
+	return program
 }
 
 // checkOutRelease returns a source tree of the commit that the file RELEASE lists for a version.
@@ -93,6 +73,10 @@ func checkOutRelease(t *testing.T, version string) string {
 		t.Fatalf("RELEASE lacks the version %s", version)
 	}
 	commit, _, _ := strings.Cut(rest, "\n")
+	return checkOut(t, commit)
+}
+
+func checkOut(t *testing.T, commit string) string {
 	tree := t.TempDir()
 	run(t, root, "git", "archive", "-o", filepath.Join(tree, "source.tar"), commit)
 	run(t, tree, "tar", "xf", "source.tar")
@@ -102,10 +86,9 @@ func checkOutRelease(t *testing.T, version string) string {
 // cluster is nodes whose program is a link, so that each start can use another build.
 type cluster struct {
 	*localcluster.Cluster
-	t     *testing.T
-	ctx   context.Context
-	link  string
-	acked [sessions]atomic.Int64 // the calls of each session that have returned
+	t    *testing.T
+	ctx  context.Context
+	link string
 }
 
 func (c *cluster) use(build string) {
@@ -113,111 +96,10 @@ func (c *cluster) use(build string) {
 	rig.Must(c.t, os.Symlink(build, c.link))
 }
 
-// roll restarts nodes with a build, one after the other, and lets the load make some calls after each.
-func (c *cluster) roll(build string, nodes ...*localcluster.Node) {
-	c.t.Helper()
-	c.use(build)
-	for _, n := range nodes {
-		rig.Must(c.t, n.Process.Terminate(time.Minute))
-		rig.Must(c.t, c.StartNode(n))
-		rig.Must(c.t, c.WaitHealthy(c.ctx, time.Minute))
-		c.awaitCalls()
-	}
-}
-
-// crash kills a node, and starts it again when the others have served its sessions.
-func (c *cluster) crash(n *localcluster.Node) {
-	c.t.Helper()
-	n.Process.Kill()
-	c.awaitCalls()
-	rig.Must(c.t, c.StartNode(n))
-	rig.Must(c.t, c.WaitHealthy(c.ctx, time.Minute))
-}
-
-func (c *cluster) leader() *localcluster.Node {
-	c.t.Helper()
-	st, err := c.Status(c.ctx)
-	rig.Must(c.t, err)
-	return c.Node(st.Leader)
-}
-
-// finalizeThroughCrash kills the leader while it is asked to finalize the upgrade, and then asks the next leader.
-func (c *cluster) finalizeThroughCrash() {
-	c.t.Helper()
-	leader := c.leader()
-	a, err := admin.Dial(c.ctx, admin.Config{Addrs: []string{leader.Mgmt}, PKI: c.PKI})
-	rig.Must(c.t, err)
-	defer a.Close()
-	first := make(chan error, 1)
-	go func() {
-		_, err := a.FinalizeUpgrade(c.ctx)
-		first <- err
-	}()
-	delay := rand.N(finalizeTime)
-	time.Sleep(delay)
-	c.crash(leader)
-	c.t.Logf("the leader was killed %v into the finalization, which returned %v", delay, <-first)
-	rig.Must(c.t, c.finalize())
-}
-
-// awaitCalls waits until each client has made some more calls.
-func (c *cluster) awaitCalls() {
-	c.t.Helper()
-	for i := range c.acked {
-		before := c.acked[i].Load()
-		c.await("calls", func() bool { return c.acked[i].Load() > before+3 })
-	}
-}
-
-// tryNewFeature uses the field that the build of buildNextLevel treats as new, and checks the outcome.
-func (c *cluster) tryNewFeature(want wire.Code) {
-	c.t.Helper()
-	err := c.WithAdmin(c.ctx, func(ctx context.Context, a *admin.Client) error {
-		_, err := a.SetLimits(ctx, admin.LimitsChange{Tuning: admin.Tuning{UserRate: -1}})
-		return err
-	})
-	if wire.CodeOf(err) != want {
-		c.t.Fatalf("a feature of the next level: %v, want %v", err, want)
-	}
-}
-
 func (c *cluster) await(what string, ok func() bool) {
 	c.t.Helper()
 	rig.Timeout(hangLimit).Eventually(c.t, what, func() bool { return ok() || c.ctx.Err() != nil })
 	rig.Must(c.t, context.Cause(c.ctx))
-}
-
-func (c *cluster) finalize() error {
-	return c.WithAdmin(c.ctx, func(ctx context.Context, a *admin.Client) error {
-		_, err := a.FinalizeUpgrade(ctx)
-		return err
-	})
-}
-
-// verify checks the cluster's level, and that its nodes have equal state hashes.
-func (c *cluster) verify(level uint32) {
-	c.t.Helper()
-	st, err := c.Status(c.ctx)
-	rig.Must(c.t, err)
-	if st.FeatureLevel != level {
-		c.t.Fatalf("the cluster has feature level %d, want %d", st.FeatureLevel, level)
-	}
-	run(c.t, ".", c.link, "verify", "--once", "--pki", c.PKI, "--addr", strings.Join(c.MgmtAddrs(), ","))
-}
-
-// count increments a session's counter until stop is closed. Each reply must be the next number.
-func (c *cluster) count(s *baton.Session, acked *atomic.Int64, stop <-chan struct{}) error {
-	for want := int64(1); ; want++ {
-		if n, _, err := s.Incr(c.ctx, "n", 1); err != nil || n != want {
-			return fmt.Errorf("call %d of %s returned %d, %v", want, s.ID(), n, err)
-		}
-		acked.Add(1)
-		select {
-		case <-stop:
-			return nil
-		case <-time.After(5 * time.Millisecond):
-		}
-	}
 }
 
 func digestFiles(t *testing.T, dir string) map[string][32]byte {
@@ -298,42 +180,197 @@ func (c *cluster) checkRefusedJoin(text, build string) {
 	}
 }
 
+// rollout changes the builds of a cluster under load, as docs/operations/upgrading.md says.
+type rollout struct {
+	*load
+	names  map[string]string // of the builds
+	builds map[string]string // by node
+}
+
+// start starts a node with a build, and checks the cluster afterwards.
+func (r *rollout) start(n *localcluster.Node, build string) {
+	r.t.Helper()
+	r.use(build)
+	r.builds[n.Name] = build
+	rig.Must(r.t, r.StartNode(n))
+	rig.Must(r.t, r.WaitHealthy(r.ctx, time.Minute))
+	r.awaitSteps("the start of " + n.Name)
+	r.run("verify --deep")
+}
+
+// restart stops nodes in order, one after the other, and starts them with a build.
+func (r *rollout) restart(build string, nodes ...*localcluster.Node) {
+	r.t.Helper()
+	for _, n := range nodes {
+		r.begin("restart " + n.Name + " with " + r.names[build])
+		rig.Must(r.t, n.Process.Terminate(time.Minute))
+		r.start(n, build)
+	}
+}
+
+// crash kills a node, and starts it with a build when the others have taken over its sessions.
+func (r *rollout) crash(build string, n *localcluster.Node) {
+	r.t.Helper()
+	r.begin("kill " + n.Name + ", and start it with " + r.names[build])
+	n.Process.Kill()
+	r.awaitSteps("the kill of " + n.Name)
+	r.start(n, build)
+}
+
+// replace puts an empty node with a build in the place of a node of the first cell. It needs a snapshot of its leader.
+func (r *rollout) replace(build string, n *localcluster.Node) {
+	r.t.Helper()
+	r.begin("replace " + n.Name + " by an empty node with " + r.names[build])
+	rig.Must(r.t, n.Process.Terminate(time.Minute))
+	r.awaitOutput("leave --dead "+n.Name, "")
+	r.run("erase") // it trims the logs
+	rig.Must(r.t, os.RemoveAll(filepath.Join(r.Dir, n.Name)))
+	rig.Must(r.t, os.Rename(n.Log, n.Log+"."+r.names[r.builds[n.Name]]))
+	r.start(n, build)
+	log, err := os.ReadFile(n.Log)
+	if err != nil || !strings.Contains(string(log), "restored a snapshot") {
+		r.t.Fatalf("%s has got no snapshot: %v", n.Name, err)
+	}
+}
+
+// leaderOfFirstCell asks n1, which is in that cell.
+func (r *rollout) leaderOfFirstCell() *localcluster.Node {
+	r.t.Helper()
+	a := r.dialAdmin(r.Nodes[0])
+	st, err := a.Status(r.ctx)
+	rig.Must(r.t, err)
+	return r.Node(st.Leader)
+}
+
+func (r *rollout) dialAdmin(n *localcluster.Node) *admin.Client {
+	a, err := admin.Dial(r.ctx, admin.Config{Addrs: []string{n.Mgmt}, PKI: r.PKI})
+	rig.Must(r.t, err)
+	r.t.Cleanup(func() { _ = a.Close() })
+	return a
+}
+
+// wantLevel checks the feature level that each node has applied.
+func (r *rollout) wantLevel(want uint32) {
+	r.t.Helper()
+	for _, n := range r.Nodes {
+		st, err := r.dialAdmin(n).InCell(cmp.Or(n.Cell, wire.FirstCellName)).Status(r.ctx)
+		if err != nil || st.FeatureLevel != want {
+			r.t.Fatalf("%s has feature level %d, want %d: %v", n.Name, st.FeatureLevel, want, err)
+		}
+	}
+}
+
+// wantNoFinalize checks that no node finalizes the upgrade while some node runs the former release.
+func (r *rollout) wantNoFinalize() {
+	r.t.Helper()
+	for _, n := range r.Nodes {
+		var err error
+		r.await("no change of the servers", func() bool {
+			_, err = r.dialAdmin(n).FinalizeUpgrade(r.ctx)
+			return wire.CodeOf(err) != wire.Code_CHANGE_UNDER_WAY
+		})
+		if wire.CodeOf(err) != wire.Code_WRONG_VERSION {
+			r.t.Fatalf("finalizing at %s beside an older node: %v", n.Name, err)
+		}
+	}
+}
+
+// finalizeThroughCrash kills a leader while it finalizes the upgrade, and then runs the command again.
+func (r *rollout) finalizeThroughCrash() {
+	r.t.Helper()
+	leader := r.leaderOfFirstCell()
+	a := r.dialAdmin(leader)
+	_, err := a.Limits(r.ctx) // opens the connection, so that the kill does not fall into its handshake
+	rig.Must(r.t, err)
+	first := make(chan error, 1)
+	go func() {
+		_, err := a.FinalizeUpgrade(r.ctx)
+		first <- err
+	}()
+	delay := rand.N(finalizeTime)
+	time.Sleep(delay)
+	r.crash(r.builds[leader.Name], leader)
+	r.t.Logf("the leader was killed %v into the finalization, which returned %v", delay, <-first)
+	r.t.Log(r.run("upgrade finalize"))
+}
+
 func TestUpgrade(t *testing.T) {
-	current, next := buildProgram(t, root), buildNextLevel(t)
+	current, tree := buildProgram(t, root), checkOut(t, formerCommit)
+	rig.Must(t, os.CopyFS(filepath.Join(tree, loadSource), os.DirFS(filepath.Join(root, loadSource))))
+	former, goClients := buildProgram(t, tree), buildPackage(t, tree, loadSource)
+	run(t, tree, "make", "sdk")
 	ctx, cancel := context.WithTimeout(t.Context(), hangLimit)
 	defer cancel()
-	load, ctx := errgroup.WithContext(ctx)
-	c := newCluster(ctx, t, current)
-	client, err := baton.Dial(ctx, baton.ClientConfig{Addrs: c.UserAddrs(0), PKI: c.PKI})
+	clients, ctx := errgroup.WithContext(ctx)
+
+	c := prepareCluster(ctx, t, former)
+	_, err := c.AddCell("b")
 	rig.Must(t, err)
-	defer client.Close()
-	stop := make(chan struct{})
-	for i := range sessions {
-		s, err := client.Open(ctx, baton.OpenOptions{})
-		rig.Must(t, err)
-		load.Go(func() error { return c.count(s, &c.acked[i], stop) })
+	c.EnableWeb()
+	c.SetProfile("lan")
+	c.SetLogLevel("info")
+	redisAddrs, err := c.EnableRedis()
+	rig.Must(t, err)
+	rig.Must(t, c.Run(ctx))
+	rig.Must(t, c.Balance(ctx))
+	r := &rollout{
+		c.startLoad(clients, tree, goClients, redisAddrs),
+		map[string]string{former: "0.7", current: "this build"},
+		map[string]string{},
 	}
-
-	c.roll(next, c.Nodes[:2]...)
-	if err := c.finalize(); wire.CodeOf(err) != wire.Code_WRONG_VERSION || !strings.Contains(err.Error(), "n3") {
-		t.Fatalf("finalizing with an old node: %v", err)
+	for _, n := range c.Nodes {
+		r.builds[n.Name] = former
 	}
-	c.crash(c.Nodes[0]) // both builds apply the failover
-	c.roll(next, c.Nodes[2])
-	c.tryNewFeature(wire.Code_UPGRADE_NOT_FINAL)
-	c.verify(wire.FeatureLevel)
+	c.use(current)
+	t.Log(c.run("upgrade check"))
+	first, second := c.Nodes[:localcluster.Size], c.Nodes[localcluster.Size:]
 
-	c.roll(current, c.Nodes...)
-	c.verify(wire.FeatureLevel)
+	r.replace(current, first[0])
+	r.restart(current, second[0])
+	r.wantNoFinalize()
+	r.crash(current, first[1])
+	r.restart(current, first[2], second[1])
+	r.wantNoFinalize()
+	r.crash(current, second[2])
+	r.crash(current, r.leaderOfFirstCell())
+	r.wantLevel(formerLevel)
 
-	c.roll(next, c.Nodes...)
-	c.finalizeThroughCrash()
-	c.verify(wire.FeatureLevel + 1)
-	c.tryNewFeature(wire.Code_OK)
-	c.checkRefusedData("a finalized upgrade cannot be undone", current)
-	c.awaitCalls()
-	close(stop)
-	rig.Must(t, load.Wait())
+	r.replace(former, first[0])
+	r.crash(former, second[0])
+	r.crash(former, first[1])
+	r.restart(former, first[2], second[1], second[2])
+	r.wantLevel(formerLevel)
+
+	r.restart(current, c.Nodes...)
+	r.finalizeThroughCrash()
+	r.wantLevel(wire.FeatureLevel)
+	r.begin("refuse the way back")
+	c.checkRefusedData("a finalized upgrade cannot be undone", former)
+	r.awaitSteps("the end")
+	r.stop()
+}
+
+// All nodes have died during a finalization that had prepared only one of them.
+func TestUpgradeThatHasBegunInOneCellCompletesInAll(t *testing.T) {
+	current, former := buildProgram(t, root), buildProgram(t, checkOut(t, formerCommit))
+	ctx, cancel := context.WithTimeout(t.Context(), hangLimit)
+	defer cancel()
+	c := prepareCluster(ctx, t, former)
+	second, err := c.AddCell("b")
+	rig.Must(t, err)
+	rig.Must(t, c.Run(ctx))
+	c.Stop(false)
+	record, err := datadir.OpenRecord(filepath.Join(c.Dir, second[0].Name))
+	rig.Must(t, err)
+	rig.Must(t, record.RaiseLevel(wire.FeatureLevel))
+
+	c.use(current)
+	rig.Must(t, c.Run(ctx))
+	rig.Timeout(time.Minute).Eventually(t, "the rise in both cells", func() bool {
+		st, err := c.Status(ctx) // it has the lowest level of all cells
+		return err == nil && st.FeatureLevel == wire.FeatureLevel
+	})
+	c.run("verify")
 }
 
 func TestOldReleaseIsRefused(t *testing.T) {
@@ -346,6 +383,6 @@ func TestOldReleaseIsRefused(t *testing.T) {
 	t.Run("its cluster", func(t *testing.T) {
 		c := newCluster(ctx, t, old)
 		c.checkRefusedJoin("too old for this build", current)
-		c.checkRefusedData("too old for this build", current)
+		c.wantRefusal("stop all nodes", current, "upgrade", "check", "--pki", c.PKI, "--addr", c.Nodes[0].Mgmt)
 	})
 }
