@@ -81,7 +81,8 @@ var regressions = []Mutant{
 		Name:      "vote-under-address",
 		Invariant: "P2",
 		Fault:     "a node at the address of an election's winner gets that winner's votes again",
-		Storm:     "moved-addresses",
+		Package:   "test/sim",
+		Test:      "TestRestartsAtRotatedAddressesLoseNothing",
 		Complaint: `term \d+ has two leaders`,
 		Edits: []Edit{
 			{"cluster/internal/transport/candidate.go", "if isName(req.Addr) {", "if true {"},

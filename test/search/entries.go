@@ -32,6 +32,7 @@ var entries = []entry{
 	simulation("sim-hour", 6, "TestSeed", "BATON_SIM_GRADE=light BATON_SIM_HOURS=1"),
 	simulation("sim", 10, "TestSeed", "BATON_SIM_GRADE=light BATON_SIM_HOURS=0.167"),
 	simulation("sim-quic", 3, "TestSeed", "BATON_SIM_GRADE=whole BATON_SIM_HOURS=0.05"),
+	simulation("sim-elections", 4, "TestOneLeaderThroughFaultsOfElections", ""),
 	simulation("sim-cells", 3, "TestCellsGrowAndShrink", ""),
 	simulation("sim-cell-restore", 1, "TestCellIsRestored", ""),
 	simulation("sim-streams", 2, "TestStreamsThroughEachFault", ""),

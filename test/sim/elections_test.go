@@ -47,7 +47,7 @@ func (n *nemesis) awaitLeader() *machine {
 func (n *nemesis) moveAddresses() (end func()) {
 	home := n.w.addresses()
 	n.restartAfterMissedElection(func(away, winner int) []string {
-		moved := append(slices.Clone(home), "127.0.1.100") // one is new
+		moved := append(slices.Clone(home), "127.0.1.99") // one is new
 		n.rng.Shuffle(len(moved), func(i, j int) { moved[i], moved[j] = moved[j], moved[i] })
 		if n.rng.IntN(4) > 0 {
 			i := slices.Index(moved, home[winner])
@@ -154,13 +154,10 @@ func (n *nemesis) crashInVote() (end func()) {
 	}
 }
 
-func TestRestartsAtRotatedAddressesLoseNothing(t *testing.T) {
-	rounds := 50
-	if testing.Short() {
-		rounds = 6
-	}
+// electionScene lets play strike so many machines under load, and then checks the terms, the logs and what the clients have got.
+func electionScene(t *testing.T, machines int, play func(*stage, *nemesis)) {
 	prepare := func(w *world) {
-		w.machines = w.machines[:votersCount]
+		w.machines = w.machines[:machines]
 		book := newLogBook(w)
 		for _, m := range w.machines {
 			m.disk.check = func(log raft.LogStore, entries []*raft.Log) { book.checkAppend(m.name, log, entries) }
@@ -169,6 +166,20 @@ func TestRestartsAtRotatedAddressesLoseNothing(t *testing.T) {
 	preparedScene(t, firstSeed(t), lightLAN, prepare, func(s *stage) {
 		ledgers, secrets := s.load()
 		n := newNemesis(s.world, rand.New(rand.NewPCG(s.seed, 5)))
+		play(s, n)
+		if !s.violated() {
+			s.settle(n, s.admin, ledgers, secrets)
+		}
+		t.Log(s.result(ledgers))
+	})
+}
+
+func TestRestartsAtRotatedAddressesLoseNothing(t *testing.T) {
+	rounds := 50
+	if testing.Short() {
+		rounds = 3
+	}
+	electionScene(t, votersCount, func(s *stage, n *nemesis) {
 		for round := 0; round < rounds && !s.violated(); round++ {
 			isMissed := n.restartAfterMissedElection(func(away, winner int) []string {
 				ips, by := s.addresses(), winner-away+votersCount
@@ -177,10 +188,25 @@ func TestRestartsAtRotatedAddressesLoseNothing(t *testing.T) {
 			if !isMissed {
 				s.violation("round %d has had no election", round)
 			}
-			s.healthy()
+			if err := s.awaitHealthy(s.admin); err != nil {
+				s.violation("round %d: %v", round, err)
+			}
 			time.Sleep(2 * time.Second)
 		}
-		s.settle(n, s.admin, ledgers, secrets)
-		t.Log(rounds, "rounds:", s.result(ledgers))
+	})
+}
+
+// Early elections have no pre-vote, and only the profile lan has them. So the search gives them a test of their own.
+func TestOneLeaderThroughFaultsOfElections(t *testing.T) {
+	rounds := 10
+	if testing.Short() {
+		rounds = 2
+	}
+	names := []string{"moved-addresses", "late-votes", "crash-in-vote", "crash", "voter-moved"}
+	drawn := slices.DeleteFunc(slices.Clone(faults), func(f fault) bool { return !slices.Contains(names, f.name) })
+	electionScene(t, votersCount+int(firstSeed(t)%2), func(s *stage, n *nemesis) {
+		for round := 0; round < rounds && !s.violated(); round++ {
+			n.round(drawn)
+		}
 	})
 }
