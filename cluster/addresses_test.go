@@ -6,7 +6,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/baton-cluster/baton/cluster/lease"
 	"github.com/baton-cluster/baton/internal/env"
+	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/test/rig"
 )
 
@@ -61,6 +63,30 @@ func TestAllAddressesChange(t *testing.T) {
 			})
 		})
 	}
+}
+
+// A lease, a fence and a jump of log time each need a majority, so no node may answer in place of another.
+func TestNodeAtAVotersAddressDoesNotAnswerForIt(t *testing.T) {
+	t.Parallel()
+	nodes := newCluster(t, 3, nil)
+	closeAll(nodes)
+	asker, gone, other := nodes[0], nodes[1], nodes[2]
+	other.addr = gone.addr
+	other.mustOpen(3)
+	other.c.group.Transport().SetIsolated(true) // no leader corrects the addresses
+	asker.mustOpen(3)
+	ctx := testCtx(t)
+	if _, err := asker.c.SendRenewal(ctx, "worker", lease.Renewal{Server: gone.id.ID}); err == nil {
+		t.Error("another node has answered a renewal")
+	}
+	if _, err := asker.c.SendPromiseRequest(ctx, lease.Request{Server: gone.id.ID, Incarnation: 1}); err == nil {
+		t.Error("another node has answered for a fence")
+	}
+	if _, err := asker.c.timeKeeper.requestClock(ctx, gone.id.ID, &wire.WallClockReq{}); err == nil {
+		t.Error("another node has reported its clock")
+	}
+	_, err := methodWallClock.CallNode(ctx, asker.peers, other.id.ID, gone.addr, &wire.WallClockReq{})
+	rig.Must(t, err)
 }
 
 // silentNames is a network whose name servers do not answer.

@@ -38,6 +38,6 @@ func (b backupVoters) Probe(ctx context.Context, id string) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, archiver.ProbeTimeout+time.Second)
 	defer cancel()
-	_, err := callProbeBackup.Call(ctx, b.peers, servers[i].Addr, struct{}{})
+	_, err := callProbeBackup.CallNode(ctx, b.peers, servers[i].ID, servers[i].Addr, struct{}{})
 	return err
 }

@@ -38,7 +38,7 @@ func (g *Group) contactFacts() contact.Facts {
 
 func (g *Group) sendPing(ctx context.Context, to string, ping contact.Ping) (contact.Pong, error) {
 	if leader, addr := g.Leader(); to == leader { // the address of proposals, which may be newer than the configuration
-		pong, err := methodPing.Call(ctx, g.cfg.Peers, addr, ping)
+		pong, err := methodPing.CallNode(ctx, g.cfg.Peers, to, addr, ping)
 		if pong.DiskWait > g.cfg.Timings.Heartbeat/4 { // an idle follower would take its own disk for the better one
 			g.disk.requestProbe()
 		}

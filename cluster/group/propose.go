@@ -167,11 +167,11 @@ func (a *applied) wakeWaitersUpTo(index uint64) {
 }
 
 // CallServer sends the request req of the method m to the server whose id is given, at that server's address in the
-// Raft configuration. It fails with UNAVAILABLE if the configuration has no such server.
+// Raft configuration. It fails with UNAVAILABLE if the configuration has no such server, or another node has that address.
 func CallServer[Req, Resp any](ctx context.Context, g *Group, server string, m peer.Method[Req, Resp], req Req) (resp Resp, err error) {
 	for _, s := range g.Servers() {
 		if s.ID == server {
-			return m.Call(ctx, g.cfg.Peers, s.Addr, req)
+			return m.CallNode(ctx, g.cfg.Peers, server, s.Addr, req)
 		}
 	}
 	return resp, wire.Errorf(wire.Code_UNAVAILABLE, "server %s is not in this node's configuration", server)
@@ -189,7 +189,7 @@ func CallMovedServer[Req, Resp any](
 ) (resp Resp, err error) {
 	err = wire.Errorf(wire.Code_UNAVAILABLE, "server %s is not in this node's configuration", server)
 	for _, addr := range g.cfg.Members().Servers[server] {
-		if resp, err = m.Call(ctx, g.cfg.Peers, addr, req); err == nil {
+		if resp, err = m.CallNode(ctx, g.cfg.Peers, server, addr, req); err == nil {
 			break
 		}
 	}

@@ -166,7 +166,7 @@ func (g *Group) confirmServerTerm(server string, term uint64) bool {
 	ctx, cancel := context.WithTimeout(g.ctx, g.cfg.Timings.Call)
 	defer cancel()
 	resp, err := CallServer(ctx, g, server, methodTerm, &wire.TermReq{})
-	return err == nil && resp.GetNode() == server && resp.GetTerm() == term
+	return err == nil && resp.GetTerm() == term
 }
 
 // LeaderRoute returns where to send a request that only the leader can answer. local is true if this node leads.

@@ -60,7 +60,7 @@ func (r *repairer) compareHashes(ctx context.Context) ([]group.Server, error) {
 	byHash := map[uint64][]group.Server{}
 	for _, s := range slices.DeleteFunc(r.otherServers(), func(s group.Server) bool { return !s.Voter }) {
 		call, cancel := context.WithTimeout(ctx, r.cfg.CallTimeout)
-		hash, err := methodHash.Call(call, r.cfg.Peers, s.Addr, index)
+		hash, err := methodHash.CallNode(call, r.cfg.Peers, s.ID, s.Addr, index)
 		cancel()
 		if err != nil {
 			continue
@@ -83,7 +83,7 @@ func (r *repairer) findIntactServer(ctx context.Context) []group.Server {
 		var audit Audit
 		for err := error(nil); err == nil && !audit.Done; {
 			call, cancel := context.WithTimeout(ctx, r.cfg.CallTimeout)
-			audit, err = MethodAudit.Call(call, r.cfg.Peers, s.Addr, token)
+			audit, err = MethodAudit.CallNode(call, r.cfg.Peers, s.ID, s.Addr, token)
 			cancel()
 			if err == nil && !audit.Done {
 				err = env.Sleep(ctx, r.cfg.Clock, repairPoll)

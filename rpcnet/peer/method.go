@@ -106,15 +106,26 @@ func (m Method[Req, Resp]) Register(s *Services, fn func(context.Context, Req) (
 // if the handshake was rejected; DEADLINE_EXCEEDED if ctx's deadline passed; SHUTTING_DOWN after Close; and
 // UNAVAILABLE for all other failures. After DEADLINE_EXCEEDED and UNAVAILABLE the call may or may not have run.
 func (m Method[Req, Resp]) Call(ctx context.Context, p *Peers, addr string, req Req) (Resp, error) {
-	return m.CallInCell(ctx, p, addr, nil, req)
+	return m.call(ctx, p, "", addr, nil, req)
+}
+
+// CallNode is Call for the node with the given id. If another node is at addr, it sends nothing and fails with
+// UNAVAILABLE. Use it wherever a response counts as a certain node's, because addresses move between nodes.
+func (m Method[Req, Resp]) CallNode(ctx context.Context, p *Peers, id, addr string, req Req) (Resp, error) {
+	return m.call(ctx, p, id, addr, nil, req)
 }
 
 // CallInCell is Call for a method of NodeOfCell or LeaderOfCell. It sets the body of envelope, which names the cell.
-func (m Method[Req, Resp]) CallInCell(ctx context.Context, p *Peers, addr string, envelope *wire.CellCall, req Req) (resp Resp, err error) {
+func (m Method[Req, Resp]) CallInCell(ctx context.Context, p *Peers, addr string, envelope *wire.CellCall, req Req) (Resp, error) {
+	return m.call(ctx, p, "", addr, envelope, req)
+}
+
+// call sends req to the node at addr, which must have the given id unless that is empty.
+func (m Method[Req, Resp]) call(ctx context.Context, p *Peers, id, addr string, envelope *wire.CellCall, req Req) (resp Resp, err error) {
 	if m.ServedBy.namesCell() != (envelope != nil) {
 		return resp, wire.Errorf(wire.Code_INTERNAL, "%q was not sent as it is declared: a call to a cell needs package cells", m.Name)
 	}
-	body, err := p.call(ctx, route{addr, m.Lane}, m.Name, newRequest(m.Name, envelope, req))
+	body, err := p.call(ctx, route{addr, m.Lane}, m.Name, newRequest(m.Name, id, envelope, req))
 	if err != nil {
 		return resp, err
 	}
@@ -125,11 +136,11 @@ func (m Method[Req, Resp]) CallInCell(ctx context.Context, p *Peers, addr string
 	return decoded, nil
 }
 
-// CallWorker is Call for the node of a worker. If that is this node, it is a function call of the handler: nothing
+// CallWorker is CallNode for the node of a worker. If that is this node, it is a function call of the handler: nothing
 // is copied, and errors are the handler's own.
 func (m Method[Req, Resp]) CallWorker(ctx context.Context, p *Peers, w *wire.WorkerRow, req Req) (resp Resp, err error) {
 	if w.GetId() != p.cfg.Self {
-		return m.Call(ctx, p, w.GetEndpoint().MgmtAddr(), req)
+		return m.CallNode(ctx, p, w.GetId(), w.GetEndpoint().MgmtAddr(), req)
 	}
 	h, err := p.cfg.Services.find(m.Name)
 	if err != nil {
@@ -145,10 +156,14 @@ func (m Method[Req, Resp]) Via(p *Peers) func(context.Context, *wire.WorkerRow, 
 	}
 }
 
-// newRequest returns the encoder of a request to a method. envelope is nil unless the call names a cell.
-func newRequest(method string, envelope *wire.CellCall, req any) requestFunc {
-	return func(level uint32) ([]byte, error) {
-		body, err := encodeRequest(level, method, req)
+// newRequest returns the encoder of a request to a method. node is empty if any node may get the request, and envelope
+// is nil unless the call names a cell.
+func newRequest(method, node string, envelope *wire.CellCall, req any) requestFunc {
+	return func(to *wire.PeerHello) ([]byte, error) {
+		if node != "" && to.GetNode() != node {
+			return nil, wire.Errorf(wire.Code_UNAVAILABLE, "node %s answers at the address of node %s", to.GetNode(), node)
+		}
+		body, err := encodeRequest(levelOf(to), method, req)
 		if err != nil || envelope == nil {
 			return body, err
 		}

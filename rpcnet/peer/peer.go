@@ -165,8 +165,8 @@ func New(cfg Config) *Peers {
 	return p
 }
 
-// requestFunc returns an encoded request for a node whose build has the given feature level.
-type requestFunc func(level uint32) ([]byte, error)
+// requestFunc returns an encoded request for the node that has sent this hello.
+type requestFunc func(to *wire.PeerHello) ([]byte, error)
 
 // call sends a request, and returns the encoded response. See Method.Call.
 func (p *Peers) call(ctx context.Context, to route, method string, request requestFunc) ([]byte, error) {
@@ -177,7 +177,7 @@ func (p *Peers) call(ctx context.Context, to route, method string, request reque
 		if err != nil {
 			return nil, unsentError{err}
 		}
-		body, err := request(levelOf(conn.theirs))
+		body, err := request(conn.theirs)
 		if err != nil {
 			return nil, unsentError{err}
 		}

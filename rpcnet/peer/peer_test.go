@@ -41,7 +41,7 @@ func registerRaw(s *Services, method string, fn func(context.Context, []byte) ([
 
 // callRaw calls a method without a codec.
 func (p *Peers) callRaw(ctx context.Context, to route, method string, body []byte) ([]byte, error) {
-	return p.call(ctx, to, method, func(uint32) ([]byte, error) { return body, nil })
+	return p.call(ctx, to, method, func(*wire.PeerHello) ([]byte, error) { return body, nil })
 }
 
 var methodFind = Method[*wire.FindReq, *wire.FindResp]{Name: "find", ServedBy: AnyNode}

@@ -115,7 +115,7 @@ func (o *Operator) fetchIntervals(ctx context.Context, w *wire.WorkerRow) ([]adm
 func (o *Operator) fetchIntervalParts(ctx context.Context, w *wire.WorkerRow, parts uint64) (all []admin.OwnershipInterval, err error) {
 	for part := range parts {
 		call, cancel := context.WithTimeout(ctx, roster.CallTimeout)
-		got, err := callIntervals.Call(call, o.cfg.Roster.Peers, mgmtAddr(w), intervalsReq{Part: part, Parts: parts})
+		got, err := callIntervals.CallNode(call, o.cfg.Roster.Peers, w.GetId(), mgmtAddr(w), intervalsReq{Part: part, Parts: parts})
 		cancel()
 		if err != nil {
 			return nil, err
@@ -235,7 +235,7 @@ func (o *Operator) fetchHash(ctx context.Context, w *wire.WorkerRow, index uint6
 	for range hashAttempts {
 		var resp *wire.StateHashResp
 		call, cancel := context.WithTimeout(ctx, roster.CallTimeout)
-		resp, err = callHash.Call(call, o.cfg.Roster.Peers, mgmtAddr(w), &wire.StateHashReq{Index: index})
+		resp, err = callHash.CallNode(call, o.cfg.Roster.Peers, w.GetId(), mgmtAddr(w), &wire.StateHashReq{Index: index})
 		cancel()
 		if wire.CodeOf(err) != wire.Code_RETRY {
 			return resp, err

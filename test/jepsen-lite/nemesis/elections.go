@@ -25,6 +25,9 @@ func (r *Runner) readdress(ctx context.Context, rng *rand.Rand) {
 	for i := range r.turns { // always in this order, to avoid a deadlock
 		defer r.take(i)()
 	}
+	if ctx.Err() != nil {
+		return
+	}
 	r.restartAfterMissedElection(ctx, func(away, winner int) []int {
 		places := rng.Perm(len(r.turns) + 1)
 		i := slices.Index(places, winner)
