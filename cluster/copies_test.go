@@ -135,6 +135,28 @@ func TestMovedVotersElectTheLongestLog(t *testing.T) {
 	awaitCaughtUp(t, nodes...)
 }
 
+// The node's snapshot has its whole log, so only the mark keeps it from making promises.
+func TestCopyRenewsNoLease(t *testing.T) {
+	t.Parallel()
+	nodes := newCluster(t, 3, steady)
+	n, _ := leaderOf(t, nodes)
+	w := register(t, n, "worker")
+	rig.Must(t, n.c.TakeSnapshot())
+	closeAll(nodes)
+	isCaughtUp := func() bool {
+		n.mustOpen(3)
+		defer n.close()
+		return n.c.leaseFacts("worker", w.owner.GetIncarnation()).CaughtUp
+	}
+	if !isCaughtUp() {
+		t.Skip("an entry has followed the snapshot")
+	}
+	n.moveDir()
+	if isCaughtUp() {
+		t.Error("the copy may make promises")
+	}
+}
+
 func TestMovedSingleNodeStarts(t *testing.T) {
 	t.Parallel()
 	nodes := newCluster(t, 1, nil)
@@ -142,6 +164,11 @@ func TestMovedSingleNodeStarts(t *testing.T) {
 	nodes[0].close()
 	nodes[0].moveDir()
 	nodes[0].mustOpen(1)
+	self := raft.ServerID(nodes[0].id.ID)
+	req := &raft.TimeoutNowRequest{RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(self)}}
+	if nodes[0].c.group.Transport().TimeoutNow(self, "", req, &raft.TimeoutNowResponse{}) == nil {
+		t.Error("the copy stands at once, although its cluster may have grown")
+	}
 	waitReady(t, nodes...)
 	expectWorker(t, nodes, "last")
 	awaitCaughtUp(t, nodes...)

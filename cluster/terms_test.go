@@ -2,10 +2,12 @@ package cluster
 
 import (
 	"testing"
+	"time"
 
 	"github.com/hashicorp/raft"
 
 	"github.com/baton-cluster/baton/cluster/raftlog"
+	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/test/rig"
 )
 
@@ -45,6 +47,29 @@ func TestLateRequestToStandDeposesNoLeader(t *testing.T) {
 	register(t, from, "after")
 	if now := leader.c.Stats().Term; now != term {
 		t.Errorf("the term has risen from %d to %d", term, now)
+	}
+}
+
+// A leader whose disk hangs would otherwise go on to fence workers.
+func TestHeartbeatOfALaterTermDeposesALeaderWhoseDiskHangs(t *testing.T) {
+	t.Parallel()
+	disks := map[string]*sickDisk{}
+	leader, others := leaderOf(t, newCluster(t, 3, func(c *Config) {
+		steady(c)
+		disks[c.Name] = &sickDisk{}
+		c.Disk, c.Timings.IsolateAfter, c.Timings.Stall = disks[c.Name], time.Hour, 2*time.Hour
+	}))
+	hang := make(chan struct{})
+	defer close(hang)
+	disks[leader.name].catch("log", illness{hang: hang})
+	leader.c.Propose([]*wire.Command{tick()}, func([]*wire.Result, error) {})
+	rig.Eventually(t, "the leader's append hangs", func() bool { return disks[leader.name].hangs("log") })
+	from := others[0]
+	req := &raft.AppendEntriesRequest{Term: leader.c.Stats().Term + 1}
+	req.RPCHeader = raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(from.id.ID), Addr: []byte(from.addr)}
+	rig.Must(t, from.c.group.Transport().AppendEntries(raft.ServerID(leader.id.ID), "", req, &raft.AppendEntriesResponse{}))
+	if id, _ := leader.c.Leader(); id != "" || leader.c.FenceElectorate().MayFence {
+		t.Errorf("the former leader takes %q for the leader", id)
 	}
 }
 
