@@ -81,7 +81,7 @@ func copyInto(t *testing.T, tree, dir string) {
 	rig.Must(t, os.CopyFS(filepath.Join(tree, dir), os.DirFS(filepath.Join(root, dir))))
 }
 
-// restoreWith follows docs/operations/upgrading.md: it saves a backup, stops the nodes, and starts a build on new directories.
+// restoreWith saves a backup, stops the nodes, and starts a build on new directories.
 func (c *cluster) restoreWith(build string) {
 	backup := filepath.Join(c.t.TempDir(), "last.snap")
 	c.run("snapshot save " + backup)
@@ -103,13 +103,18 @@ func (c *cluster) restoreWith(build string) {
 	rig.Must(c.t, c.Run(c.ctx))
 }
 
-// After a restore of the old release's backup, nothing is lost or doubled.
+// On the old release's directories, and after a restore of its backup, nothing is lost or doubled.
 func TestWayFromTheOldRelease(t *testing.T) {
 	const source = "test/upgrade/testdata/work"
 	current := buildPackage(t, root, source)
 	tree := checkOutRelease(t, refusedRelease)
 	copyInto(t, tree, source)
 	old := buildPackage(t, tree, source)
+	t.Run("directories", func(t *testing.T) { checkWay(t, old, current, (*cluster).reopenWith) })
+	t.Run("backup", func(t *testing.T) { checkWay(t, old, current, (*cluster).restoreWith) })
+}
+
+func checkWay(t *testing.T, old, current string, changeBuild func(c *cluster, build string)) {
 	ctx, cancel := context.WithTimeout(t.Context(), hangLimit)
 	defer cancel()
 
@@ -134,7 +139,7 @@ func TestWayFromTheOldRelease(t *testing.T) {
 	}
 
 	t.Setenv("WORK", "")
-	c.restoreWith(current)
+	changeBuild(c, current)
 	c.checkTokenIsRefused(revoked)
 	c.awaitOutput("clients revocations", "mallory")
 	ttl, _ := strconv.Atoi(askRedis(t, redis[1], "TTL visits"))
@@ -143,6 +148,8 @@ func TestWayFromTheOldRelease(t *testing.T) {
 		t.Errorf("the Redis keys have %s visits, the TTL %d, and %s fields", visits, ttl, fields)
 	}
 	c.checkWorkGoesOn()
+	c.run("verify --deep")
+	c.run("upgrade finalize")
 	c.run("verify --deep")
 }
 
