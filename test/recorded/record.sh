@@ -1,12 +1,12 @@
 #!/bin/sh
 # Records what a release stores and sends, with that release's own code:
 #
-#   test/recorded/record.sh VERSION COMMIT [logs] [cluster] [wire]
+#   test/recorded/record.sh VERSION COMMIT [logs] [cluster] [wire] [names]
 #
 # It copies this tree's recorders into a source tree of the commit, runs them there, and writes the recordings into this tree.
 # The cluster needs Node.js and Python. TREE names a source tree of the commit to use in place of a temporary one.
 set -eu
-[ $# -ge 2 ] || { echo "usage: $0 VERSION COMMIT [logs] [cluster] [wire]" >&2; exit 2; }
+[ $# -ge 2 ] || { echo "usage: $0 VERSION COMMIT [logs] [cluster] [wire] [names]" >&2; exit 2; }
 cd "$(dirname "$0")/../.."
 here=$PWD version=$1 commit=$2
 shift 2
@@ -46,5 +46,10 @@ record_wire() {
   done
 }
 
+record_names() {
+  lend test/recorded/names_test.go test/recorded/names_list_test.go
+  BATON_RECORD_NAMES="$here/test/recorded/testdata/$version/names.txt" run_tests -run TestRecordedNamesStay ./test/recorded
+}
+
 cd "$tree"
-for part in ${*:-logs cluster wire}; do "record_$part"; done
+for part in ${*:-logs cluster wire names}; do "record_$part"; done
