@@ -1,10 +1,10 @@
 # Go and make are all that is needed.
 
 GO       ?= go
-MODULES  := . test/jepsen-lite tools
+MODULES  := . $(patsubst %/go.mod,%,$(wildcard tools/go.mod test/*/go.mod test/*/*/go.mod))
 PROTOS   := wire/code.proto wire/log.proto wire/client.proto wire/peer.proto wire/cell.proto wire/gateway.proto wire/keys.proto
 VERSION  ?=
-LINT     ?= lint
+CROSS    ?= cross
 
 # With cgo, pebble would compile C. Only the race detector needs it.
 export CGO_ENABLED = 0
@@ -105,7 +105,7 @@ race: ## the worker under the race detector
 # These suites often leave a processor idle. They run one at a time.
 WAITING = test-python-quick test-sdk check-web test-all race
 # These have no deadlines in real time. They run beside WAITING at a low priority.
-COMPUTING = vet fmt-check $(LINT) check-sim
+COMPUTING = vet fmt-check lint $(CROSS) check-sim
 
 # run_parts runs targets one after another, and prints a table of their results and times.
 run_parts = MAKE='$(MAKE)' test/parts.sh $(foreach part,$(1),'$(part) $($(part).needs)')
@@ -148,11 +148,15 @@ vet: ## go vet in all modules
 	@set -e; for m in $(MODULES); do (cd $$m && $(GO) vet $(FEWER_GCS) ./...); done
 
 .PHONY: lint
-lint: ## staticcheck, go vet for macOS, and the Go clients for Windows
-	GOOS=windows $(GO) build $(FEWER_GCS) . ./admin ./backend
-	GOOS=darwin $(GO) vet ./...
+lint: sdk python-types ## staticcheck in all modules, the types of both SDKs, oxlint and ruff
+	TOOLS=$(TOOLS) tools/lint.sh
 	cd tools && $(GO) build -o ../bin/staticcheck honnef.co/go/tools/cmd/staticcheck
 	@set -e; for m in $(MODULES); do (cd $$m && "$(CURDIR)/bin/staticcheck" ./...); done
+
+.PHONY: cross
+cross: ## go vet for macOS, and the Go clients for Windows
+	GOOS=windows $(GO) build $(FEWER_GCS) . ./admin ./backend
+	GOOS=darwin $(GO) vet ./...
 
 .PHONY: lint-workflow
 lint-workflow: ## actionlint on the GitHub Actions workflow; not part of make check

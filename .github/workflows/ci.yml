@@ -28,7 +28,7 @@ jobs:
       - name: make check
         run: .ci/run
 
-  lint:
+  cross:
     if: github.event_name != 'schedule'
     runs-on: ubuntu-24.04
     timeout-minutes: 15
@@ -38,7 +38,7 @@ jobs:
         with:
           go-version-file: go.mod
           cache-dependency-path: '**/go.sum'
-      - run: make lint
+      - run: make cross
 
   # make soak, a long search and each part of make extended are jobs of their own. All jobs of a run check out the same commit.
   soak-suites:

@@ -12,6 +12,12 @@ python-tools-if-possible:
 python-package: python-tools
 	sdk/python/tests/setup.sh
 
+.PHONY: python-types
+python-types: python-tools-if-possible
+	@if $(HAS_PYTHON); \
+	then bin/python-env/bin/mypy --strict --cache-dir bin/mypy-cache sdk/python/src/baton; \
+	else echo 'SKIPPED: mypy, which needs Python 3.11 or later with venv'; fi
+
 .PHONY: test-python
 test-python: build python-package ## the Python package, installed with pip: client, handlers, LangGraph and examples/fastapi against three nodes; installs what it needs
 	bin/python-env/bin/mypy --strict --cache-dir bin/mypy-cache sdk/python/src/baton sdk/python/tests/typing_checks.py examples/fastapi/main.py

@@ -28,7 +28,7 @@ func (p listedPackage) Import(path string) (*types.Package, error) {
 	return p.checked[cmp.Or(p.ImportMap[path], path)], nil
 }
 
-// TestClientsTypeCheckForWindows takes seconds, where the build in make lint needs minutes without a cache.
+// TestClientsTypeCheckForWindows takes seconds, where the build in make cross needs minutes without a cache.
 func TestClientsTypeCheckForWindows(t *testing.T) {
 	t.Chdir(root)
 	t.Setenv("GOOS", "windows")
