@@ -189,7 +189,11 @@ func (step *recordedStep) replay(s *Store) error {
 		results, _ := s.Apply(step.Index, e)
 		for i, want := range decodeAll[wire.Result](step.Results...) {
 			if !proto.Equal(want, results[i]) {
-				return fmt.Errorf("%.2000v\n(- recorded, + this build):\n%s", e.Commands[i], cmp.Diff(want, results[i], protocmp.Transform()))
+				return fmt.Errorf(
+					"%.2000v\n(- recorded, + this build):\n%s",
+					e.Commands[i],
+					cmp.Diff(want, results[i], protocmp.Transform()),
+				)
 			}
 		}
 	}

@@ -44,7 +44,12 @@ func (c copyCheck) allows(req *raft.RequestPreVoteRequest) bool {
 }
 
 func asPreVote(req *raft.RequestVoteRequest) *raft.RequestPreVoteRequest {
-	return &raft.RequestPreVoteRequest{RPCHeader: req.RPCHeader, Term: req.Term, LastLogIndex: req.LastLogIndex, LastLogTerm: req.LastLogTerm}
+	return &raft.RequestPreVoteRequest{
+		RPCHeader:    req.RPCHeader,
+		Term:         req.Term,
+		LastLogIndex: req.LastLogIndex,
+		LastLogTerm:  req.LastLogTerm,
+	}
 }
 
 // copyCandidate keeps a copy from counting the votes that it gets, unless it may vote for itself.
