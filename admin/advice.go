@@ -29,7 +29,11 @@ func (st *Status) Advice() (out []string) {
 	if st.FailedWork > 0 {
 		out = append(out, fmt.Sprintf("failed work, held tasks included: %d; see baton session list --failures", st.FailedWork))
 	}
-	if st.FeatureLevel != 0 && st.BuildFeatureLevel > st.FeatureLevel {
+	switch {
+	case st.FeatureLevel == 0:
+	case st.FeatureLevel < wire.OldestPeerLevel:
+		out = append(out, "logins are off until each node runs this build: start the others with it, or run baton leave --dead")
+	case st.BuildFeatureLevel > st.FeatureLevel:
 		out = append(out, "the upgrade is not final, so the previous build can return and new features are off: baton upgrade finalize")
 	}
 	if len(st.Nodes) == 1 && st.NodesMissing > 0 {

@@ -102,11 +102,11 @@ func Open(ctx context.Context, config Config) (*Cluster, error) {
 		return nil, wire.Errorf(wire.Code_INTERNAL,
 			"a new cluster was being made in %s when that was interrupted: run `baton recover` again", cfg.Dir)
 	}
-	if err := closeToOlderBuilds(c.record); err != nil {
-		return nil, err
-	}
 	c.keyspace = keyread.New(keyread.Config{View: c.fsm.View, Peers: cfg.Peers, Clock: cfg.Clock, CallTimeout: cfg.Timings.Call})
 	c.Levels = &Levels{cfg: &c.cfg, record: c.record, view: c.fsm.View, hashAt: c.fsm.HashAt}
+	if err := c.Levels.closeToOlderBuilds(ctx); err != nil {
+		return nil, err
+	}
 	c.group = group.New(c.groupConfig(), machine{c.fsm})
 	c.ctx = c.group.Context()
 	c.Levels.group = c.group

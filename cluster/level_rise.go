@@ -1,10 +1,12 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"time"
 
-	"github.com/baton-cluster/baton/cluster/datadir"
+	"golang.org/x/sync/errgroup"
+
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/wire"
 )
@@ -21,11 +23,26 @@ const (
 
 // closeToOlderBuilds makes builds below wire.OldestPeerLevel refuse a member's data directory. It must run before the log is
 // opened, because this build writes fields that they cannot read.
-func closeToOlderBuilds(record *datadir.Record) error {
-	if record.Level() == 0 {
+//
+// It fails instead, and leaves the way back open, while another server runs such a build: that server would stop as soon as this
+// node leads. A silent server counts as stopped.
+func (l *Levels) closeToOlderBuilds(ctx context.Context) error {
+	if level := l.record.Level(); level == 0 || level >= wire.OldestPeerLevel {
 		return nil
 	}
-	return record.RaiseLevel(wire.OldestPeerLevel)
+	calls, cancel := context.WithTimeout(ctx, levelTimeout)
+	defer cancel()
+	var servers errgroup.Group
+	for _, addr := range l.record.Peers() {
+		servers.Go(func() error {
+			resp, _ := methodLevel.Call(calls, l.cfg.Peers, addr, &wire.LevelReq{})
+			return wire.CheckPeerLevel(resp.GetLevel())
+		})
+	}
+	if err := cmp.Or(servers.Wait(), ctx.Err()); err != nil {
+		return err
+	}
+	return l.record.RaiseLevel(wire.OldestPeerLevel)
 }
 
 // riseToPeerLevel runs on the leader. It raises a cell below wire.OldestPeerLevel to that level, once each of its servers has

@@ -11,7 +11,8 @@ import (
 )
 
 // reopenWith kills the nodes of the old release, and starts the current build on their directories. The
-// operator overlooks n3 at first: it stays down, and then starts with the old build.
+// operator overlooks n3 at first: it stays down, and then starts with the old build. Before that, an attempt at a
+// rolling upgrade is refused, and leaves the way back open.
 func (c *cluster) reopenWith(current string) {
 	old, err := os.Readlink(c.link)
 	rig.Must(c.t, err)
@@ -22,6 +23,9 @@ func (c *cluster) reopenWith(current string) {
 			return strings.Contains(string(log), text)
 		})
 	}
+	upgraded[0].Process.Kill()
+	c.wantRefusal("stop all its nodes, and then start them with this build", current, upgraded[0].Args...)
+	rig.Must(c.t, c.Run(c.ctx))
 	c.Stop(false)
 
 	c.use(current)
