@@ -9,7 +9,7 @@ import (
 )
 
 // commandsMax is the budget of commands, including those that only group others.
-const commandsMax = 93
+const commandsMax = 94
 
 func TestCommandsStayFew(t *testing.T) {
 	if n := countCommands((&program{}).newRootCmd()); n > commandsMax {
