@@ -151,7 +151,7 @@ vet: ## go vet in all modules
 lint: sdk python-types ## staticcheck in all modules, the types of both SDKs, oxlint and ruff
 	TOOLS=$(TOOLS) tools/lint.sh
 	cd tools && $(GO) build -o ../bin/staticcheck honnef.co/go/tools/cmd/staticcheck
-	@set -e; for m in $(MODULES); do (cd $$m && "$(CURDIR)/bin/staticcheck" ./...); done
+	@set -e; for m in $(MODULES); do (cd $$m && GOGC=400 "$(CURDIR)/bin/staticcheck" ./...); done
 
 .PHONY: cross
 cross: ## go vet for macOS, and the Go clients for Windows

@@ -141,7 +141,11 @@ func TestCopyRenewsNoLease(t *testing.T) {
 	nodes := newCluster(t, 3, steady)
 	n, _ := leaderOf(t, nodes)
 	w := register(t, n, "worker")
-	rig.Must(t, n.c.TakeSnapshot())
+	rig.Eventually(t, "a snapshot of the whole log", func() bool {
+		applied := machine{n.c.fsm}.Index()
+		return n.c.TakeSnapshot() == nil && applied == n.c.group.LastIndex()
+	})
+	n.close()
 	closeAll(nodes)
 	isCaughtUp := func() bool {
 		n.mustOpen(3)

@@ -45,7 +45,6 @@ func nameCandidacy(req *raft.RequestVoteRequest, token string) {
 		return
 	}
 	req.Addr = fmt.Appendf(nil, "%s/%d/%d/%d/%s", Address(raft.ServerID(req.ID)), req.Term, req.LastLogTerm, req.LastLogIndex, token)
-	req.Candidate = req.Addr
 	// Without this flag, a voter that knows a leader denies all requests but those with the leader's address, so a leader
 	// that has stepped down could not stand again. The pre-vote has made that check already, and a denial would not save the
 	// leader, because the candidate has the higher term by now.

@@ -84,9 +84,9 @@ func withPuppets(t *testing.T, play func(*testing.T, *puppets)) {
 // statedAddress is the address provider of the server with this id.
 type statedAddress string
 
-func (self statedAddress) ServerAddr(id raft.ServerID) (raft.ServerAddress, error) {
-	if string(id) == string(self) {
-		return raft.ServerAddress(self), nil
+func (a statedAddress) ServerAddr(id raft.ServerID) (raft.ServerAddress, error) {
+	if string(id) == string(a) {
+		return raft.ServerAddress(a), nil
 	}
 	return Address(id), nil
 }
@@ -174,8 +174,8 @@ func TestCandidateStatesNoAddress(t *testing.T) {
 		former := &raft.RequestVoteRequest{RPCHeader: header("a", "a"), Term: 2}
 		sent := make(chan *raft.RequestVoteRequest, 1)
 		rig.Must(t, newCandidateNamer(voteRecorder{sent: sent}).RequestVote("b", "", former, &raft.RequestVoteResponse{}))
-		if req := <-sent; !isName(req.Addr) || !isName(req.Candidate) || string(former.Addr) != "a" {
-			t.Errorf("sent %q and %q, and raft's request has %q", req.Addr, req.Candidate, former.Addr)
+		if req := <-sent; !isName(req.Addr) || string(former.Addr) != "a" {
+			t.Errorf("sent %q, and raft's request has %q", req.Addr, former.Addr)
 		}
 		p.stand()
 		if own, _ := p.votes.Get([]byte(raftlog.CandidateKey)); string(own) != "id:a" {
