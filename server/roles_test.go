@@ -75,7 +75,6 @@ func TestOperatorsEnd(t *testing.T) {
 		_, err := ann.RevokeUnknownOperator(ctx, certs[0].ID)
 		rig.Must(t, err)
 	})
-	ends(ann, func() { clock.ahead.Store(int64(admin.OperatorLife + time.Minute)) })
 
 	dir := t.TempDir()
 	unrecorded, err := pki.NewOperator(c.PKI, dir, "ann", pki.RoleAdmin, pki.OperatorLifeMax)
@@ -83,6 +82,9 @@ func TestOperatorsEnd(t *testing.T) {
 	rig.Must(t, unrecorded.Save())
 	_, err = c.adminWith(dir, c.Mgmt[0]).Status(ctx)
 	wantCode(t, err, wire.Code_NOT_AUTHORISED)
+
+	// This comes last, because the cluster stops serving once it notices such a step.
+	ends(ann, func() { clock.ahead.Store(int64(admin.OperatorLife + time.Minute)) })
 }
 
 func TestAuditLog(t *testing.T) {

@@ -1,6 +1,7 @@
 package server_test
 
 import (
+	"encoding/binary"
 	"slices"
 	"strings"
 	"testing"
@@ -21,19 +22,12 @@ func TestSecondLeaderOfATermIsReported(t *testing.T) {
 	follower := slices.IndexFunc([]int{0, 1, 2}, func(i int) bool { return c.Name(i) != before.Leader })
 	expectMetrics(t, c.Nodes[follower], "raft_terms_with_two_leaders_total 0")
 
-	key := []byte("baton-term-leader")
-	rig.Eventually(t, "the follower has stored its leader", func() bool {
-		c.Kill(follower)
-		_, stable, _, closer, err := raftlog.WALDisk{}.Open(c.Config(follower).Data)
-		rig.Must(t, err)
-		record, _ := stable.Get(key)
-		if record != nil {
-			rig.Must(t, stable.Set(key, append(record[:8:8], "another"...)))
-		}
-		rig.Must(t, closer.Close())
-		rig.Must(t, c.Open(follower))
-		return record != nil
-	})
+	c.Kill(follower)
+	_, stable, _, closer, err := raftlog.WALDisk{}.Open(c.Config(follower).Data)
+	rig.Must(t, err)
+	rig.Must(t, stable.Set([]byte("baton-term-leader"), append(binary.BigEndian.AppendUint64(nil, before.Term), "another"...)))
+	rig.Must(t, closer.Close())
+	rig.Must(t, c.Open(follower))
 	after, err := a.Status(rig.Context(t))
 	rig.Must(t, err)
 	if after.Term != before.Term {
