@@ -87,7 +87,7 @@ func TestOlderCopyElectsNobodyWithoutTheThirdVoter(t *testing.T) {
 					t.Fatalf("%s has the leader %s", n.name, leader)
 				}
 				why := n.c.NotReadyReason().Error()
-				if !strings.Contains(why, "directory of "+copied.name+" was copied") || !strings.Contains(why, intact.addr) {
+				if !strings.Contains(why, "files of "+copied.name+" were copied") || !strings.Contains(why, intact.addr) {
 					t.Errorf("%s does not name the copy and the missing voter: %s", n.name, why)
 				}
 			}

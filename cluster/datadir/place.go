@@ -35,9 +35,16 @@ type fileID struct {
 	Born  int64  `json:"born"` // the time of creation, in nanoseconds
 }
 
-func (a fileID) differsFrom(b fileID) bool {
-	hasOtherInode := a.Inode != 0 && b.Inode != 0 && a.Inode != b.Inode
-	hasOtherBirth := a.Born != 0 && b.Born != 0 && a.Born != b.Born
+// isOtherFile reports whether the file at path is a copy of the one that was recorded. Release 0.7 has recorded none, but a
+// copy that keeps the time of the last write shows itself too: that time lies before its creation.
+func isOtherFile(path string, recorded fileID) bool {
+	found := identifyFile(path)
+	if recorded == (fileID{}) {
+		info, err := os.Stat(path)
+		return err == nil && found.Born > info.ModTime().UnixNano()
+	}
+	hasOtherInode := found.Inode != 0 && found.Inode != recorded.Inode
+	hasOtherBirth := found.Born != 0 && recorded.Born != 0 && found.Born != recorded.Born
 	return hasOtherInode || hasOtherBirth
 }
 
@@ -95,7 +102,7 @@ func (l *DirLock) RecordPlace() error {
 	found = found && err == nil
 	next := placeData{Boot: now.GetBoot(), Device: now.GetDevice(), Inode: now.GetInode(), Self: last.Self}
 	hasMoved := now.GetLocal() && last.Inode != next.Inode
-	wasPutBack := now.GetLocal() && last.Self.differsFrom(identifyFile(filepath.Join(l.dir, placeFile)))
+	wasPutBack := now.GetLocal() && isOtherFile(filepath.Join(l.dir, placeFile), last.Self)
 	next.IsCopy = found && (last.IsCopy || hasMoved)
 	next.MayBeStale = found && (last.MayBeStale || hasMoved || wasPutBack)
 	if err := l.writePlace(next); err != nil && (!found || last != next) { // a full disk alone must not stop the start

@@ -1,9 +1,11 @@
 package datadir
 
 import (
+	"os"
 	"os/exec"
 	"path/filepath"
 	"testing"
+	"time"
 
 	"github.com/baton-cluster/baton/test/rig"
 )
@@ -58,17 +60,45 @@ func TestFilesThatArePutBackMayBeStale(t *testing.T) {
 	}
 }
 
-func TestOtherDeviceOrFormerMarkIsNotStale(t *testing.T) {
-	dir := t.TempDir()
-	startOn(t, dir, false)
+// recordAsFormerRelease rewrites the record of the place with the fields of release 0.7, after edit has changed them.
+func recordAsFormerRelease(t *testing.T, dir string, edit func(*placeData)) {
 	var p placeData
 	_, err := readJSON(dir, placeFile, &p)
 	rig.Must(t, err)
+	p = placeData{Boot: p.Boot, Device: p.Device, Inode: p.Inode}
+	edit(&p)
+	rig.Must(t, writeJSON(dir, placeFile, p))
+}
+
+func TestFilesOfTheFormerReleaseThatArePutBackMayBeStale(t *testing.T) {
+	dir := t.TempDir()
+	path := filepath.Join(dir, placeFile)
+	startOn(t, dir, false)
+	if identifyFile(path).Born == 0 {
+		t.Skip("the file system has no times of creation")
+	}
+	recordAsFormerRelease(t, dir, func(*placeData) {})
+	older, err := os.ReadFile(path)
+	rig.Must(t, err)
+	if startOn(t, dir, false) {
+		t.Fatal("an upgrade makes the directory stale")
+	}
+	rig.Must(t, os.WriteFile(path, older, 0o600)) // as cp -a does
+	rig.Must(t, os.Chtimes(path, time.Time{}, time.Now().Add(-time.Hour)))
+	if !startOn(t, dir, false) {
+		t.Error("the older files have no mark")
+	}
+}
+
+func TestOtherDeviceOrFormerMarkIsNotStale(t *testing.T) {
+	dir := t.TempDir()
+	startOn(t, dir, false)
 	// Release 0.7 has found a copy long ago, and the volume has been attached anew since.
-	rig.Must(t, writeJSON(dir, placeFile, placeData{Boot: p.Boot, Device: p.Device + 1, Inode: p.Inode, IsCopy: true}))
+	recordAsFormerRelease(t, dir, func(p *placeData) { p.IsCopy, p.Device = true, p.Device+1 })
 	if startOn(t, dir, true) {
 		t.Error("the directory may be stale")
 	}
+	var p placeData
 	if _, err := readJSON(dir, placeFile, &p); err != nil || !p.IsCopy {
 		t.Errorf("the mark of the backups is gone: %+v, %v", p, err)
 	}

@@ -40,12 +40,23 @@ func (r *Runner) readdress(ctx context.Context, rng *rand.Rand) {
 		}
 		return home
 	})
-	r.awaitLeader(ctx, -1)
+	r.awaitRecovery(ctx)
+}
+
+// awaitRecovery gives the nodes time to answer the requests that earlier crashes have left. A node refuses a request that was
+// pending through crash after crash, because its handler may be the cause.
+func (r *Runner) awaitRecovery(ctx context.Context) {
+	whole, cancel := context.WithTimeout(ctx, 2*electionTime)
+	defer cancel()
+	for r.World.Whole(whole) != nil && sleep(whole, 100*time.Millisecond) {
+	}
+	sleep(ctx, time.Second)
 }
 
 // restartAfterMissedElection kills the leader, lets the others elect a winner and commit, and kills them too. The nodes then
 // start where place puts them, and the winner is last. Without an election, place gets any two nodes.
 func (r *Runner) restartAfterMissedElection(ctx context.Context, place func(away, winner int) []int) {
+	r.awaitRecovery(ctx)
 	away, hasLeader := r.awaitLeader(ctx, -1)
 	r.try(r.World.Kill(away), "kill %s", mesh.Node(away))
 	winner, hasWinner := r.awaitLeader(ctx, away)
