@@ -77,7 +77,7 @@ bench-pages: build sdk ## pages of sites with scs, Express and Django, on Baton 
 	cd test/bench/pages && $(GO) run . $(PEER)
 
 .PHONY: bench-failovers
-bench-failovers: build sdk ## what a site's users see in six faults, on Baton and on Redis with Sentinel, with flags in PEER="--faults partition --runs 1"; half an hour; needs root, and installs what it needs
+bench-failovers: build sdk ## what a site's users see in six faults, on Baton and on Redis with Sentinel, with flags in PEER="--faults partition --runs 1"; forty minutes; needs root, and installs what it needs
 	test/redis/setup.sh javascript
 	cd test/bench/failovers && npm install --no-fund --no-audit --no-package-lock --loglevel=error
 	PATH=$(CURDIR)/test/redis/.redis/bin:$$PATH node test/bench/failovers/main.mjs $(PEER)

@@ -2,13 +2,14 @@ package main
 
 import (
 	"bufio"
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
 	"io"
-	"net/http"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -20,7 +21,7 @@ import (
 )
 
 // etcdSide is three members of etcd, each this program run once more, with the
-// settings that etcd's own program has by default.
+// settings that etcd's own program has by default, but for a larger quota.
 type etcdSide struct {
 	processes
 	clientURLs []string
@@ -94,6 +95,15 @@ func (e *etcdSide) leader(ctx context.Context) (int, error) {
 	return led, nil
 }
 
+func (e *etcdSide) servers(ctx context.Context) ([]server, error) {
+	leader, err := e.leader(ctx)
+	if err != nil {
+		return nil, err
+	}
+	servers, err := e.processes.servers(ctx)
+	return slices.Concat(servers[leader:], servers[:leader]), err
+}
+
 func (e *etcdSide) meters() []harness.Meter { return append(e.processes.meters(), e.readLogWrites) }
 
 // readLogWrites reads the members' metrics. A transaction of etcd's table of keys is
@@ -101,16 +111,11 @@ func (e *etcdSide) meters() []harness.Meter { return append(e.processes.meters()
 func (e *etcdSide) readLogWrites(ctx context.Context) (harness.Figures, error) {
 	var writes uint64
 	for _, url := range e.clientURLs {
-		req, err := http.NewRequestWithContext(ctx, http.MethodGet, url+"/metrics", nil)
+		text, err := fetch(ctx, url+"/metrics")
 		if err != nil {
 			return nil, err
 		}
-		resp, err := http.DefaultClient.Do(req)
-		if err != nil {
-			return nil, err
-		}
-		n, err := sumMetrics(resp.Body, "etcd_disk_wal_fsync_duration_seconds_count", "etcd_disk_backend_commit_duration_seconds_count")
-		_ = resp.Body.Close()
+		n, err := sumMetrics(bytes.NewReader(text), "etcd_disk_wal_fsync_duration_seconds_count", "etcd_disk_backend_commit_duration_seconds_count")
 		if err != nil {
 			return nil, err
 		}
@@ -141,18 +146,18 @@ func sumMetrics(r io.Reader, names ...string) (uint64, error) {
 
 // etcdLoad is clients that share connections, each with a key of its own.
 type etcdLoad struct {
-	value string
-	conns []*clientv3.Client
-	keys  []string
+	valueBytes int
+	conns      []*clientv3.Client
+	keys       []string
 }
 
 // connect returns a load without keys.
-func (e *etcdSide) connect(ctx context.Context, conns, after int, value []byte) (*etcdLoad, error) {
+func (e *etcdSide) connect(ctx context.Context, conns, after, valueBytes int) (*etcdLoad, error) {
 	first, err := e.leader(ctx)
 	if err != nil {
 		return nil, err
 	}
-	l := &etcdLoad{value: string(value)}
+	l := &etcdLoad{valueBytes: valueBytes}
 	for i := range conns {
 		c, err := e.dial(first + after + i)
 		if err != nil {
@@ -165,7 +170,7 @@ func (e *etcdSide) connect(ctx context.Context, conns, after int, value []byte) 
 }
 
 func (e *etcdSide) load(ctx context.Context, clients, conns, after int, value []byte) (load, error) {
-	l, err := e.connect(ctx, conns, after, value)
+	l, err := e.connect(ctx, conns, after, len(value))
 	if err != nil {
 		return nil, err
 	}
@@ -191,13 +196,13 @@ func (l *etcdLoad) do(op string) harness.Operation {
 }
 
 func (l *etcdLoad) put(ctx context.Context, client int) error {
-	_, err := l.conns[client%len(l.conns)].Put(ctx, l.keys[client], l.value)
+	_, err := l.conns[client%len(l.conns)].Put(ctx, l.keys[client], string(newValue(l.valueBytes)))
 	return err
 }
 
 func (l *etcdLoad) get(ctx context.Context, client int) error {
 	r, err := l.conns[client%len(l.conns)].Get(ctx, l.keys[client])
-	if err == nil && (len(r.Kvs) != 1 || len(r.Kvs[0].Value) != len(l.value)) {
+	if err == nil && (len(r.Kvs) != 1 || len(r.Kvs[0].Value) != l.valueBytes) {
 		err = fmt.Errorf("a get found %d keys", len(r.Kvs))
 	}
 	return err

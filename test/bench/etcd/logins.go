@@ -19,17 +19,19 @@ import (
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/backend"
 	"github.com/baton-cluster/baton/test/bench/harness"
-	"github.com/baton-cluster/baton/test/bench/nodes"
 )
 
 const (
 	loginBytes    = 1 << 10
 	readsPerWrite = 9
 	loginTTL      = 24 * time.Hour
+	// fillers is the number of callers that store the logins before the measurement.
+	fillers = 256
 )
 
 var (
 	readsFirst = flag.Bool("read-first", false, "read each login once before the measurement, which fills the caches")
+	restart    = flag.Bool("restart", false, "restart all of Baton's nodes after the logins are stored")
 	allShapes  = []string{
 		"logins",
 		"logins-eight-back-ends",
@@ -37,6 +39,7 @@ var (
 		"logins-reads",
 		"logins-over-redis",
 		"logins-changes",
+		"logins-load-and-change",
 		"logins-new",
 	}
 	loginShapes = harness.ListFlag("shapes", allShapes, allShapes, "the tables of the operation logins")
@@ -56,69 +59,109 @@ func cookieOf(login int) string {
 // loginID returns the key of a login in etcd and at the Redis port.
 func loginID(login int) string { return "login:" + cookieOf(login) }
 
-// compareLogins fills both systems once, and then reads and writes logins at random. It does the same through the Redis port, and in
-// the end only changes logins, and then only adds new ones.
-func compareLogins(ctx context.Context, r *harness.Run, cluster *nodes.Cluster, redisAddrs []string, etcd *etcdSide) error {
+// loginSide is a system with the ways in which web servers reach it.
+type loginSide struct {
+	system
+	one, eight, balanced, overRedis loginStore
+}
+
+// operation returns what a caller does in a shape.
+func (s loginSide) operation(shape string) harness.Operation {
+	return map[string]harness.Operation{
+		"logins":                 s.one.use,
+		"logins-eight-back-ends": s.eight.use,
+		"logins-at-random-nodes": s.balanced.use,
+		"logins-reads":           s.one.readAny,
+		"logins-over-redis":      s.overRedis.use,
+		"logins-changes":         s.one.changeAny,
+		"logins-load-and-change": s.one.loadAndChangeAny,
+		"logins-new":             s.one.addAny,
+	}[shape]
+}
+
+// compareLogins fills all systems once, and then measures the shapes. Those that only write come last.
+func compareLogins(ctx context.Context, r *harness.Run, batons []*batonSide, etcd *etcdSide) error {
 	r.Note("logins: Baton's back end does not encrypt either. Its logins have a TTL; in etcd, only those of logins-new have a lease.")
-	value := nodes.RandomValue(loginBytes)
-	var token string
-	if err := cluster.WithAdmin(ctx, func(ctx context.Context, a *admin.Client) (err error) {
-		token, _, err = a.CreateAPIToken(ctx, admin.APITokenRequest{Name: "logins"})
-		return err
-	}); err != nil {
-		return err
+	var sides []loginSide
+	for _, b := range batons {
+		r.Logf("filling %s", b.name())
+		overRedis, closeRedis := redisLogins(b.redisAddrs)
+		defer closeRedis()
+		side, err := fillBaton(ctx, b, overRedis)
+		if err != nil {
+			return fmt.Errorf("filling %s: %w", b.name(), err)
+		}
+		sides = append(sides, side)
 	}
-	all := [][]string{cluster.WebURLs()}
-	one, errOne := batonLogins(token, all, value)
-	eight, errEight := batonLogins(token, slices.Repeat(all, 8), value)
-	balanced, errBalanced := batonLogins(token, slices.Collect(slices.Chunk(all[0], 1)), value)
-	keys, err := etcd.connect(ctx, *conns, 0, value)
-	if err := errors.Join(errOne, errEight, errBalanced, err); err != nil {
-		return err
-	}
-	defer keys.close()
-	theirs := etcdLogins(keys)
-	overRedis, closeRedis := redisLogins(redisAddrs, value)
-	defer closeRedis()
-	if err := errors.Join(forEachLogin(ctx, one.create), forEachLogin(ctx, theirs.write)); err != nil {
-		return err
-	}
-	if slices.Contains(*loginShapes, "logins-over-redis") {
-		if err := forEachLogin(ctx, overRedis.create); err != nil {
+	if *withPeers {
+		r.Logf("filling etcd")
+		keys, err := etcd.connect(ctx, *conns, 0, loginBytes)
+		if err != nil {
 			return err
 		}
+		defer keys.close()
+		store := etcdLogins(keys)
+		if err := forEachLogin(ctx, store.write); err != nil {
+			return fmt.Errorf("filling etcd: %w", err)
+		}
+		sides = append(sides, loginSide{etcd, store, store, store, store})
 	}
 	if *readsFirst {
-		if err := errors.Join(forEachLogin(ctx, one.read), forEachLogin(ctx, theirs.read)); err != nil {
-			return err
+		for _, s := range sides {
+			if err := forEachLogin(ctx, s.one.read); err != nil {
+				return err
+			}
 		}
 	}
-	for _, shape := range []struct {
-		name         string
-		ours, theirs harness.Operation
-	}{
-		{"logins", one.use, theirs.use},
-		{"logins-eight-back-ends", eight.use, theirs.use},
-		{"logins-at-random-nodes", balanced.use, theirs.use},
-		{"logins-reads", one.readAny, theirs.readAny},
-		{"logins-over-redis", overRedis.use, theirs.use},
-		{"logins-changes", one.changeAny, theirs.changeAny},
-		{"logins-new", one.addAny, theirs.addAny},
-	} {
-		if !slices.Contains(*loginShapes, shape.name) {
-			continue
-		}
-		ours := loginSide("baton", r.Options, shape.ours, append(cluster.Meters(), cluster.BusiestMeter()))
-		peer := loginSide(etcd.name(), r.Options, shape.theirs, append(etcd.meters(), harness.BusiestMeter(etcd.pids()...)))
-		if err := r.Compare(ctx, shape.name, ours, peer); err != nil {
-			return err
+	for _, shape := range allShapes {
+		if slices.Contains(*loginShapes, shape) {
+			if err := compareShape(ctx, r, shape, sides); err != nil {
+				return err
+			}
 		}
 	}
 	return nil
 }
 
+func compareShape(ctx context.Context, r *harness.Run, shape string, sides []loginSide) error {
+	var compared []harness.Side
+	for _, s := range sides {
+		load := harness.Load{Clients: *clients, Do: s.operation(shape)}
+		compared = append(compared, harness.Side{Name: s.name(), Turn: func(ctx context.Context) (harness.Figures, error) {
+			return measure(ctx, r.Options, shape, s, load)
+		}})
+	}
+	return r.CompareWithEach(ctx, shape, r.Turns, compared...)
+}
+
+// fillBaton stores the logins in a cluster.
+func fillBaton(ctx context.Context, b *batonSide, overRedis loginStore) (loginSide, error) {
+	var token string
+	if err := b.WithAdmin(ctx, func(ctx context.Context, a *admin.Client) (err error) {
+		token, _, err = a.CreateAPIToken(ctx, admin.APITokenRequest{Name: "logins"})
+		return err
+	}); err != nil {
+		return loginSide{}, err
+	}
+	all := [][]string{b.WebURLs()}
+	one, errOne := batonLogins(token, all)
+	eight, errEight := batonLogins(token, slices.Repeat(all, 8))
+	balanced, errBalanced := batonLogins(token, slices.Collect(slices.Chunk(all[0], 1)))
+	err := errors.Join(errOne, errEight, errBalanced)
+	if err == nil {
+		err = forEachLogin(ctx, one.create)
+	}
+	if err == nil && slices.Contains(*loginShapes, "logins-over-redis") {
+		err = forEachLogin(ctx, overRedis.create)
+	}
+	if err == nil && *restart {
+		err = b.restart(ctx)
+	}
+	return loginSide{b, one, eight, balanced, overRedis}, err
+}
+
 // batonLogins has one back end for each list of URLs, and chooses one at random for each request.
-func batonLogins(token string, backEnds [][]string, value []byte) (s loginStore, err error) {
+func batonLogins(token string, backEnds [][]string) (s loginStore, err error) {
 	sites := make([]*backend.Logins, len(backEnds))
 	for i, urls := range backEnds {
 		client, err := backend.New(backend.Config{Nodes: urls, Token: token})
@@ -130,7 +173,7 @@ func batonLogins(token string, backEnds [][]string, value []byte) (s loginStore,
 		}
 	}
 	save := func(ctx context.Context, save backend.Save) error {
-		save.Value, save.TTL = value, loginTTL
+		save.Value, save.TTL = newValue(loginBytes), loginTTL
 		_, outcome, err := sites[rand.N(len(sites))].Save(ctx, save)
 		if err == nil && outcome != backend.Done {
 			return fmt.Errorf("a save has the outcome %q", outcome)
@@ -145,7 +188,7 @@ func batonLogins(token string, backEnds [][]string, value []byte) (s loginStore,
 	}
 	s.read = func(ctx context.Context, login int) error {
 		got, err := sites[rand.N(len(sites))].Load(ctx, cookieOf(login))
-		if err == nil && (got == nil || len(got.Value) != len(value)) {
+		if err == nil && (got == nil || len(got.Value) != loginBytes) {
 			return errors.New("a login is missing, or has another value")
 		}
 		return err
@@ -156,18 +199,18 @@ func batonLogins(token string, backEnds [][]string, value []byte) (s loginStore,
 func userOf(login int) string { return "user-" + strconv.Itoa(login) }
 
 // redisLogins chooses the Redis port of a node at random for each request.
-func redisLogins(addrs []string, value []byte) (s loginStore, closeAll func()) {
+func redisLogins(addrs []string) (s loginStore, closeAll func()) {
 	var nodes []*redis.Client
 	for _, addr := range addrs {
 		nodes = append(nodes, redis.NewClient(&redis.Options{Addr: addr, PoolSize: *clients}))
 	}
 	s.write = func(ctx context.Context, login int) error {
-		return nodes[rand.N(len(nodes))].Set(ctx, loginID(login), value, loginTTL).Err()
+		return nodes[rand.N(len(nodes))].Set(ctx, loginID(login), newValue(loginBytes), loginTTL).Err()
 	}
 	s.create = s.write
 	s.read = func(ctx context.Context, login int) error {
 		got, err := nodes[rand.N(len(nodes))].Get(ctx, loginID(login)).Bytes()
-		if err == nil && len(got) != len(value) {
+		if err == nil && len(got) != loginBytes {
 			err = fmt.Errorf("a login has %d bytes", len(got))
 		}
 		return err
@@ -187,7 +230,7 @@ func etcdLogins(l *etcdLoad) loginStore {
 		conn := l.conns[login%len(l.conns)]
 		lease, err := conn.Grant(ctx, int64(loginTTL.Seconds()))
 		if err == nil {
-			_, err = conn.Put(ctx, loginID(login), l.value, clientv3.WithLease(lease.ID))
+			_, err = conn.Put(ctx, loginID(login), string(newValue(loginBytes)), clientv3.WithLease(lease.ID))
 		}
 		return err
 	}}
@@ -195,7 +238,7 @@ func etcdLogins(l *etcdLoad) loginStore {
 
 func forEachLogin(ctx context.Context, do func(ctx context.Context, login int) error) error {
 	var begun atomic.Int64
-	_, err := harness.Load{Clients: *clients, Do: func(ctx context.Context, _ int) error {
+	_, err := harness.Load{Clients: fillers, Do: func(ctx context.Context, _ int) error {
 		login := int(begun.Add(1)) - 1
 		if login >= *logins {
 			return harness.ErrDone
@@ -218,7 +261,11 @@ func (s loginStore) changeAny(ctx context.Context, _ int) error { return s.write
 
 func (s loginStore) addAny(ctx context.Context, _ int) error { return s.create(ctx, rand.Int()) }
 
-func loginSide(name string, o harness.Options, do harness.Operation, meters []harness.Meter) harness.Side {
-	load := harness.Load{Clients: *clients, Do: do}
-	return harness.Side{Name: name, Turn: func(ctx context.Context) (harness.Figures, error) { return o.Measure(ctx, load, meters...) }}
+// loadAndChangeAny is what a page does that writes to its session.
+func (s loginStore) loadAndChangeAny(ctx context.Context, _ int) error {
+	login := rand.N(*logins)
+	if err := s.read(ctx, login); err != nil {
+		return err
+	}
+	return s.write(ctx, login)
 }

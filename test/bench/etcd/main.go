@@ -7,10 +7,12 @@ package main
 
 import (
 	"context"
+	"encoding/binary"
 	"errors"
 	"flag"
 	"fmt"
 	"maps"
+	"math/rand/v2"
 	"os"
 	"path/filepath"
 	"slices"
@@ -40,6 +42,7 @@ const (
 	opGet    = "get"
 	opEcho   = "echo"
 	opLogins = "logins"
+	opIdle   = "idle"
 )
 
 // operation is a closed loop of clients, each with one request in flight.
@@ -51,13 +54,27 @@ type operation struct {
 }
 
 var operations = map[string]operation{
-	"put":         {ours: nodes.Put, peer: opPut},
-	"put1":        {ours: nodes.Put, peer: opPut, alone: []nodes.Role{nodes.Leader}},
-	"putfollower": {ours: nodes.Put, peer: opPut, alone: []nodes.Role{nodes.Follower}},
+	"put":         {ours: putNewValue, peer: opPut},
+	"put1":        {ours: putNewValue, peer: opPut, alone: []nodes.Role{nodes.Leader}},
+	"putfollower": {ours: putNewValue, peer: opPut, alone: []nodes.Role{nodes.Follower}},
 	"get":         {ours: nodes.Get(), peer: opGet},
 	"getlog":      {ours: nodes.Get(baton.Confirmed), peer: opGet}, // confirmed through the log, whatever lease the owner has
 	"echo":        {ours: nodes.Echo, peer: opEcho},
 	"logins":      {peer: opLogins}, // see compareLogins
+	"idle":        {peer: opIdle},   // see compareIdleMemory
+}
+
+// newValue returns a value that does not compress, and differs from all others.
+func newValue(size int) []byte {
+	value := make([]byte, 0, size+8)
+	for len(value) < size {
+		value = binary.LittleEndian.AppendUint64(value, rand.Uint64())
+	}
+	return value[:size]
+}
+
+func putNewValue(ctx context.Context, s *baton.Session, value []byte) error {
+	return nodes.Put(ctx, s, newValue(len(value)))
 }
 
 var (
@@ -67,12 +84,16 @@ var (
 		[]string{"put", "get", "put1"},
 		"the operations to measure, in this order",
 	)
-	clients    = flag.Int("clients", 64, "clients, each with one request outstanding")
-	conns      = flag.Int("conns", 8, "connections that they share, spread over the nodes")
-	valueBytes = flag.Int("value-bytes", 128, "size of values")
-	logins     = flag.Int("logins", 50_000, "stored logins of 1 KiB, for the operation logins")
-	program    = flag.String("baton", "../../../bin/baton", "the program of Baton's nodes")
-	keep       = flag.String("keep", "", "put data and logs here, and leave them")
+	clients     = flag.Int("clients", 64, "clients, each with one request outstanding")
+	conns       = flag.Int("conns", 8, "connections that they share, spread over the nodes")
+	valueBytes  = flag.Int("value-bytes", 128, "size of values")
+	logins      = flag.Int("logins", 50_000, "stored logins of 1 KiB, for the operation logins")
+	program     = flag.String("baton", "../../../bin/baton", "the program of Baton's nodes")
+	oldProgram  = flag.String("old", "", "another program of Baton, whose nodes take turns too")
+	withPeers   = flag.Bool("peers", true, "let etcd or grpc-go take turns")
+	memoryLimit = flag.String("memory-limit", "", "that of each of Baton's nodes, such as 4GiB (default: the machine's memory)")
+	profileDir  = flag.String("profiles", "", "before each turn, write CPU profiles of Baton's leader and of a follower to this directory")
+	keep        = flag.String("keep", "", "put data and logs here, and leave them")
 )
 
 func main() {
@@ -87,8 +108,19 @@ func main() {
 
 // compare keeps all nodes running, because their start would take longer than a turn.
 func compare(ctx context.Context, r *harness.Run) (err error) {
+	if *program == "" {
+		return errors.New("-baton needs a program")
+	}
 	if *clients < 1 || *logins < 1 || *conns < 1 || *conns > *clients || *valueBytes < 0 {
 		return errors.New("-clients and -logins must be positive, -conns 1 to -clients, and -value-bytes not negative")
+	}
+	if slices.Contains((*selected)[1:], opIdle) {
+		return errors.New("idle must be the first of -ops")
+	}
+	if *profileDir != "" {
+		if err := os.MkdirAll(*profileDir, 0o755); err != nil {
+			return err
+		}
 	}
 	r.Note("Baton beside etcd %s, or for echo beside one process of grpc-go. The peers do not encrypt.", version.Version)
 	dir := *keep
@@ -98,15 +130,18 @@ func compare(ctx context.Context, r *harness.Run) (err error) {
 		}
 		defer os.RemoveAll(dir)
 	}
-	var redisAddrs []string
-	cluster, err := nodes.Start(ctx, *program, filepath.Join(dir, "baton"), "local", func(c *nodes.Cluster) (err error) {
-		redisAddrs, err = c.EnableRedis()
-		return err
-	})
-	if err != nil {
-		return err
+	var batons []*batonSide
+	for _, build := range []struct{ label, program string }{{"baton", *program}, {"old", *oldProgram}} {
+		if build.program == "" {
+			continue
+		}
+		b, err := startBaton(ctx, build.label, build.program, dir)
+		if err != nil {
+			return fmt.Errorf("starting %s: %w", build.label, err)
+		}
+		defer b.Close()
+		batons = append(batons, b)
 	}
-	defer cluster.Close()
 	etcd, grpc := &etcdSide{}, &grpcSide{}
 	started := map[peer]bool{}
 	for _, name := range *selected {
@@ -115,17 +150,20 @@ func compare(ctx context.Context, r *harness.Run) (err error) {
 		if op.peer == opEcho {
 			p = grpc
 		}
-		if !started[p] {
+		if *withPeers && !started[p] {
 			started[p] = true
 			defer p.Close()
 			if err := p.start(ctx, filepath.Join(dir, p.name())); err != nil {
 				return fmt.Errorf("starting %s: %w", p.name(), err)
 			}
 		}
-		if op.peer == opLogins {
-			err = compareLogins(ctx, r, cluster, redisAddrs, etcd)
-		} else {
-			err = r.Compare(ctx, name, op.sides(r.Options, cluster, p)...)
+		switch op.peer {
+		case opLogins:
+			err = compareLogins(ctx, r, batons, etcd)
+		case opIdle:
+			err = compareIdleMemory(ctx, r, listSystems(batons, p))
+		default:
+			err = r.CompareWithEach(ctx, name, r.Turns, op.sides(r.Options, name, batons, p)...)
 		}
 		if err != nil {
 			return err
@@ -134,23 +172,45 @@ func compare(ctx context.Context, r *harness.Run) (err error) {
 	return nil
 }
 
-func (op operation) sides(o harness.Options, cluster *nodes.Cluster, p peer) []harness.Side {
+func listSystems(batons []*batonSide, p peer) (systems []system) {
+	for _, b := range batons {
+		systems = append(systems, b)
+	}
+	if *withPeers {
+		systems = append(systems, p)
+	}
+	return systems
+}
+
+func (op operation) sides(o harness.Options, name string, batons []*batonSide, p peer) (sides []harness.Side) {
 	value := nodes.RandomValue(*valueBytes)
 	at := nodes.Placement{Sessions: *clients, Conns: *conns, Roles: nodes.Everywhere}
 	if op.alone != nil {
 		at = nodes.Placement{Sessions: 1, Conns: 1, Roles: op.alone}
 	}
-	return []harness.Side{
-		{Name: "baton", Turn: func(ctx context.Context) (harness.Figures, error) {
-			return cluster.MeasureCalls(ctx, o, at, op.ours, value)
-		}},
-		{Name: p.name(), Turn: func(ctx context.Context) (harness.Figures, error) {
-			l, err := p.load(ctx, at.Sessions, at.Conns, int(at.Roles[0]), value)
+	for _, b := range batons {
+		sides = append(sides, harness.Side{Name: b.name(), Turn: func(ctx context.Context) (harness.Figures, error) {
+			sessions, err := b.Open(ctx, at)
 			if err != nil {
 				return nil, err
 			}
-			defer l.close()
-			return o.Measure(ctx, harness.Load{Clients: at.Sessions, Do: l.do(op.peer)}, p.meters()...)
-		}},
+			defer sessions.Close()
+			load, err := sessions.PrepareLoad(ctx, op.ours, value)
+			if err != nil {
+				return nil, err
+			}
+			return measure(ctx, o, name, b, load)
+		}})
 	}
+	if !*withPeers {
+		return sides
+	}
+	return append(sides, harness.Side{Name: p.name(), Turn: func(ctx context.Context) (harness.Figures, error) {
+		l, err := p.load(ctx, at.Sessions, at.Conns, int(at.Roles[0]), value)
+		if err != nil {
+			return nil, err
+		}
+		defer l.close()
+		return measure(ctx, o, name, p, harness.Load{Clients: at.Sessions, Do: l.do(op.peer)})
+	}})
 }

@@ -34,6 +34,7 @@ func runMember(ctx context.Context, name, dir, client, peer, cluster string) err
 	cfg := embed.NewConfig()
 	cfg.Name, cfg.Dir, cfg.InitialCluster = name, dir, cluster
 	cfg.LogLevel = "error"
+	cfg.QuotaBackendBytes = 8 << 30 // a long run of changes exceeds the default, because etcd keeps each revision
 	clientURL, err := url.Parse(client)
 	if err != nil {
 		return err

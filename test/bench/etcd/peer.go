@@ -16,13 +16,12 @@ const (
 
 // peer is a system that Baton is measured beside.
 type peer interface {
-	name() string
+	system
 	// start starts the nodes, with all their files under dir, and waits until they serve.
 	start(ctx context.Context, dir string) error
 	// load opens clients; client i uses connection i modulo conns, and these are
 	// spread over the nodes, first the one that comes so many after the leader.
 	load(ctx context.Context, clients, conns, after int, value []byte) (load, error)
-	meters() []harness.Meter
 	// Close kills the nodes.
 	Close()
 }
@@ -42,6 +41,13 @@ func (p *processes) pids() (pids []int) {
 		pids = append(pids, process.PID())
 	}
 	return pids
+}
+
+func (p *processes) servers(context.Context) (servers []server, err error) {
+	for _, pid := range p.pids() {
+		servers = append(servers, server{pid: pid})
+	}
+	return servers, nil
 }
 
 func (p *processes) meters() []harness.Meter {

@@ -25,8 +25,8 @@ function residentMiB(machines) {
 
 const { web, servers } = await createMachines(options.root)
 const store = await stores[options.store]({ web, servers })
-await sleep(1000)
-print({ idleMiB: residentMiB([web, ...servers]) })
+await sleep(options.idle ? 120_000 : 1000) // a process has its usual memory only after it has collected garbage
+if (options.idle) print({ idleMiB: residentMiB([web, ...servers]) })
 
 Object.assign(process.env, store.env)
 web.start('site', [process.execPath, fileURLToPath(new URL('site.mjs', import.meta.url)), options.store])

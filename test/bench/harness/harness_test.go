@@ -91,6 +91,42 @@ func TestControlShowsNoise(t *testing.T) {
 	}
 }
 
+func TestFirstSideIsComparedWithEachOther(t *testing.T) {
+	side := func(name string, rate float64) Side {
+		return Side{name, func(context.Context) (Figures, error) { return Figures{{"ops_per_s", rate}}, nil }}
+	}
+	r := &Run{Options: Options{Quiet: true}}
+	if err := r.CompareWithEach(t.Context(), "put", 3, side("new", 12), side("old", 6), side("peer", 4)); err != nil {
+		t.Fatal(err)
+	}
+	var ratios []float64
+	for _, b := range r.report.Benchmarks {
+		ratios = append(ratios, b.Figures[0].Ratio.Turns...)
+	}
+	if !slices.Equal(ratios, []float64{2, 2, 2, 3, 3, 3}) {
+		t.Errorf("the ratios are %v", ratios)
+	}
+}
+
+func TestSettlingCountsInCostsButNotInTheRate(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		spent := 0.0
+		load := Load{
+			Clients: 1,
+			Do:      func(ctx context.Context, _ int) error { return Sleep(ctx, 100*time.Millisecond) },
+			Settle: func(ctx context.Context) error {
+				spent += 50
+				return Sleep(ctx, time.Minute)
+			},
+		}
+		meter := func(context.Context) (Figures, error) { return Figures{{"work", spent}}, nil }
+		got, err := Options{Duration: 950 * time.Millisecond}.Measure(t.Context(), load, meter)
+		if err != nil || got[0] != (Figure{"ops_per_s", 10}) || got[len(got)-1] != (Figure{"work_per_op", 5}) {
+			t.Errorf("%v: %v", got, err)
+		}
+	})
+}
+
 func TestFirstMeterOmitsTheCostOfOthers(t *testing.T) {
 	spent := 0.0
 	cheap := func(context.Context) (Figures, error) { return Figures{{"inner", spent}}, nil }

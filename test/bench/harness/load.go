@@ -25,6 +25,8 @@ type Load struct {
 	// latency counts from the time at which the operation was due.
 	Rate int
 	Do   Operation
+	// Settle, if set, waits for the work that goes on after the operations. Measure counts its costs, but not its time.
+	Settle func(context.Context) error
 }
 
 // Result holds the latencies of the operations that have succeeded.
@@ -79,6 +81,15 @@ func (l Load) Run(ctx context.Context, during func(context.Context) error) (Resu
 // RunFor drives the load for the given time.
 func (l Load) RunFor(ctx context.Context, d time.Duration) (Result, error) {
 	return l.Run(ctx, func(ctx context.Context) error { return Sleep(ctx, d) })
+}
+
+// runAndSettle is RunFor, followed by Settle.
+func (l Load) runAndSettle(ctx context.Context, d time.Duration) (Result, error) {
+	result, err := l.RunFor(ctx, d)
+	if err == nil && l.Settle != nil {
+		err = l.Settle(ctx)
+	}
+	return result, err
 }
 
 // Sleep waits for d, or until ctx ends.

@@ -22,12 +22,12 @@ type Meter func(context.Context) (Figures, error)
 // Measure warms a load up, and drives it for the time of a turn. It returns its rate, its latencies, and how much each
 // counter of the meters has risen for one operation.
 func (o Options) Measure(ctx context.Context, load Load, meters ...Meter) (Figures, error) {
-	if _, err := load.RunFor(ctx, o.WarmUp); err != nil {
+	if _, err := load.runAndSettle(ctx, o.WarmUp); err != nil {
 		return nil, err
 	}
 	var result Result
 	costs, err := PerOperation(ctx, meters, func() (operations int, err error) {
-		result, err = load.RunFor(ctx, o.Duration)
+		result, err = load.runAndSettle(ctx, o.Duration)
 		return result.Latency.Count(), err
 	})
 	if err != nil {

@@ -29,6 +29,18 @@ func ResidentMemory(pid int) (kB int, err error) { return readMemory(pid, "VmRSS
 // PeakMemory returns the highest ResidentMemory that a process has had.
 func PeakMemory(pid int) (kB int, err error) { return readMemory(pid, "VmHWM:") }
 
+// OwnMemory returns the resident memory in kB of processes and of their children, without mapped files such as their program.
+func OwnMemory(pids ...int) (sum int, err error) {
+	for _, pid := range slices.Concat(pids, findChildren(pids)) {
+		kB, err := readMemory(pid, "RssAnon:")
+		if err != nil {
+			return 0, err
+		}
+		sum += kB
+	}
+	return sum, nil
+}
+
 func readMemory(pid int, field string) (kB int, err error) {
 	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
 	if err != nil {
@@ -60,6 +72,19 @@ func meterProcesses(name string, pids []int) Meter {
 		}
 		return Figures{{name + "_cpu_us", float64(sum.Microseconds())}}, nil
 	}
+}
+
+// AwaitQuiet waits until processes use less than a tenth of a processor together, but for at most ten seconds.
+func AwaitQuiet(ctx context.Context, pids ...int) error {
+	const step, steps = 200 * time.Millisecond, 50
+	meters := []Meter{meterProcesses("", pids)}
+	for range steps {
+		used, err := PerOperation(ctx, meters, func() (int, error) { return 1, Sleep(ctx, step) })
+		if err != nil || used[0].Value < float64(step.Microseconds())/10 {
+			return err
+		}
+	}
+	return nil
 }
 
 // BusiestMeter counts the processor time of the process that has used most between two readings, as busiest_cpu_us. With a

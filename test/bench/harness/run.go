@@ -115,10 +115,42 @@ func (r *Run) CompareOnce(ctx context.Context, name string, sides ...Side) error
 
 // CompareTurns is Compare with a number of turns other than -turns.
 func (r *Run) CompareTurns(ctx context.Context, name string, turns int, sides ...Side) error {
+	rounds, err := r.takeTurns(ctx, name, turns, sides)
+	if err != nil {
+		return err
+	}
 	b := benchmark{Name: name}
 	for _, side := range sides {
 		b.Sides = append(b.Sides, side.Name)
 	}
+	for _, round := range rounds {
+		b.addRound(round)
+	}
+	r.report.Benchmarks = append(r.report.Benchmarks, b)
+	return nil
+}
+
+// CompareWithEach is CompareTurns without a control: the report has a table for the first side beside each of the others.
+func (r *Run) CompareWithEach(ctx context.Context, name string, turns int, sides ...Side) error {
+	if len(sides) <= control {
+		return r.CompareTurns(ctx, name, turns, sides...)
+	}
+	rounds, err := r.takeTurns(ctx, name, turns, sides)
+	if err != nil {
+		return err
+	}
+	for other := baseline; other < len(sides); other++ {
+		b := benchmark{Name: name + " beside " + sides[other].Name, Sides: []string{sides[subject].Name, sides[other].Name}}
+		for _, round := range rounds {
+			b.addRound([]Figures{round[subject], round[other]})
+		}
+		r.report.Benchmarks = append(r.report.Benchmarks, b)
+	}
+	return nil
+}
+
+// takeTurns returns the figures of each round, in the order of the sides.
+func (r *Run) takeTurns(ctx context.Context, name string, turns int, sides []Side) (rounds [][]Figures, err error) {
 	for turn := range turns {
 		round := make([]Figures, len(sides))
 		for i := range sides {
@@ -127,15 +159,14 @@ func (r *Run) CompareTurns(ctx context.Context, name string, turns int, sides ..
 			}
 			figures, err := sides[i].Turn(ctx)
 			if err != nil {
-				return fmt.Errorf("%s, %s: %w", name, sides[i].Name, err)
+				return nil, fmt.Errorf("%s, %s: %w", name, sides[i].Name, err)
 			}
 			round[i] = figures
 			if len(figures) > 0 {
 				r.Logf("%s, turn %d, %s: %s %s", name, turn+1, sides[i].Name, figures[0].Name, formatNumber(figures[0].Value))
 			}
 		}
-		b.addRound(round)
+		rounds = append(rounds, round)
 	}
-	r.report.Benchmarks = append(r.report.Benchmarks, b)
-	return nil
+	return rounds, nil
 }

@@ -50,20 +50,6 @@ func RandomValue(size int) []byte {
 	return value
 }
 
-// MeasureCalls is one turn, in which each of some new sessions is called without a pause.
-func (c *Cluster) MeasureCalls(ctx context.Context, o harness.Options, p Placement, call Call, value []byte) (harness.Figures, error) {
-	sessions, err := c.Open(ctx, p)
-	if err != nil {
-		return nil, err
-	}
-	defer sessions.Close()
-	load, err := sessions.PrepareLoad(ctx, call, value)
-	if err != nil {
-		return nil, err
-	}
-	return o.Measure(ctx, load, c.Meters()...)
-}
-
 // PrepareLoad writes value to each session, and returns the load in which each session is called without a pause.
 func (s *Sessions) PrepareLoad(ctx context.Context, call Call, value []byte) (harness.Load, error) {
 	load := harness.Load{Clients: len(s.All), Do: func(ctx context.Context, i int) error { return call(ctx, s.All[i], value) }}

@@ -88,9 +88,6 @@ func (c *Cluster) ProcessorMeter() harness.Meter {
 	return harness.ProcessorMeter("node", c.listPIDs()...)
 }
 
-// BusiestMeter counts the processor time of the busiest node.
-func (c *Cluster) BusiestMeter() harness.Meter { return harness.BusiestMeter(c.listPIDs()...) }
-
 func (c *Cluster) listPIDs() (pids []int) {
 	for _, n := range c.Nodes {
 		if !n.Process.Ended() {

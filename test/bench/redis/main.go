@@ -10,6 +10,7 @@ import (
 	"fmt"
 	"math"
 	"net"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -29,6 +30,8 @@ var (
 	redisPID  = flag.String("redis-pid", "", "its process; without it, memory is not measured")
 	nodeAddrs = flag.String("nodes", "", "the Redis addresses of Baton's nodes, the leader first, separated by commas")
 	nodePIDs  = flag.String("node-pids", "", "their processes")
+	allOps    = []string{"get", "getfollower", "set", "setall", "memory"}
+	selected  = harness.ListFlag("ops", allOps, allOps, "the benchmarks")
 )
 
 var value = strings.Repeat("v", 300)
@@ -104,19 +107,22 @@ func compare(ctx context.Context, r *harness.Run) error {
 		return err
 	}
 	for _, b := range []struct {
-		name       string
+		op, name   string
 		ours, peer harness.Side
 	}{
-		{"GET, leader", side("baton", nodes[:1], get), side("redis", redis, get)},
-		{"GET, another node", side("baton", nodes[1:2], get), side("redis", redis, get)},
-		{"SET, leader", side("baton", nodes[:1], set), side("redis", redis, setDurably)},
-		{"SET, all nodes", side("baton", nodes, set), side("redis", redis, setDurably)},
+		{"get", "GET, leader", side("baton", nodes[:1], get), side("redis", redis, get)},
+		{"getfollower", "GET, another node", side("baton", nodes[1:2], get), side("redis", redis, get)},
+		{"set", "SET, leader", side("baton", nodes[:1], set), side("redis", redis, setDurably)},
+		{"setall", "SET, all nodes", side("baton", nodes, set), side("redis", redis, setDurably)},
 	} {
+		if !slices.Contains(*selected, b.op) {
+			continue
+		}
 		if err := r.Compare(ctx, b.name, b.ours, b.peer); err != nil {
 			return err
 		}
 	}
-	if *redisPID == "" {
+	if *redisPID == "" || !slices.Contains(*selected, "memory") {
 		return nil
 	}
 	if err := fill(ctx, keysInMemory, *redisAddr, nodes[0]); err != nil {

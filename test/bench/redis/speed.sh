@@ -4,10 +4,11 @@
 # two replicas with appendfsync always, and each SET waits until it is on two disks. The two take
 # turns, and a ratio is the median of those of all rounds: the speed of a shared machine changes
 # within seconds. Needs redis-server from 7.2 on PATH, and make build. Takes about five minutes.
-# Its arguments go to the Go program: -help lists them.
+# Its arguments go to the Go program: -help lists them. BATON is the absolute path of another program
+# for the nodes. Node N serves profiles at the port PORT + 40 + N.
 set -e
 cd "$(dirname "$0")"
-baton=$PWD/../../../bin/baton dir=$(mktemp -d) port=${PORT:-7600}
+baton=${BATON:-$PWD/../../../bin/baton} dir=$(mktemp -d) port=${PORT:-7600}
 trap 'kill $(jobs -p) 2>/dev/null; wait 2>/dev/null; rm -rf "$dir"' EXIT
 redis-server --version | grep -qE 'v=(7\.[2-9]|[89]|[1-9][0-9])' ||
   { echo "speed.sh: put a redis-server from 7.2 on PATH, for example conda-forge's" >&2; exit 1; }
@@ -26,7 +27,8 @@ mgmt=127.0.0.1:$((port + 21)),127.0.0.1:$((port + 22)),127.0.0.1:$((port + 23))
 for i in 1 2 3; do
   "$baton" pki issue "$dir/pki" --name n$i --host 127.0.0.1 >/dev/null
   "$baton" start --name n$i --data "$dir/n$i" --pki "$dir/pki" --user-addr 127.0.0.1:$((port + 10 + i)) \
-    --mgmt-addr 127.0.0.1:$((port + 20 + i)) --redis 127.0.0.1:$((port + 30 + i)) --join $mgmt --bootstrap-expect 3 >"$dir/log$i" 2>&1 &
+    --mgmt-addr 127.0.0.1:$((port + 20 + i)) --redis 127.0.0.1:$((port + 30 + i)) --http 127.0.0.1:$((port + 40 + i)) \
+    --join $mgmt --bootstrap-expect 3 >"$dir/log$i" 2>&1 &
   pids[i]=$!
 done
 "$baton" status --addr $mgmt --pki "$dir/pki" --wait-healthy 1m >/dev/null
