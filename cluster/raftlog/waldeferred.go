@@ -17,7 +17,7 @@ var _ UnsyncedStore = (*walLog)(nil)
 func (l *walLog) StoreUnsynced(logs []*raft.Log) (sync func() error, err error) {
 	l.files.setDeferNext(true)
 	defer l.files.setDeferNext(false)
-	if err := l.WAL.StoreLogs(logs); err != nil {
+	if err := l.appendRecords(logs); err != nil {
 		return nil, err
 	}
 	last := logs[len(logs)-1].Index

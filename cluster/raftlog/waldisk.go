@@ -1,7 +1,6 @@
 package raftlog
 
 import (
-	"bytes"
 	"cmp"
 	"encoding/binary"
 	"errors"
@@ -108,6 +107,7 @@ type walLog struct {
 	path     string
 	files    *deferredFiles
 	vote     *vote
+	encoder  recordEncoder
 	appended atomic.Bool // since Open
 	once     sync.Once
 	err      error // result of Close
@@ -157,7 +157,7 @@ func (l *walLog) open(path string, store VoteStore, meta *walMeta, snaps raft.Sn
 		wal.WithSegmentFiler(
 			walFiler{segment.NewFiler(path, l.files), l.files},
 		),
-		wal.WithCodec(walCodec{}),
+		wal.WithCodec(&l.encoder),
 		wal.WithSegmentSize(int(l.files.segmentBytes)),
 	)
 	if err != nil && !errors.Is(err, wal.ErrCorrupt) {
@@ -246,9 +246,6 @@ type walCodec struct{ wal.BinaryCodec }
 func (walCodec) ID() uint64 { return walCodecID }
 
 func (c walCodec) Encode(l *raft.Log, w io.Writer) error {
-	if b, ok := w.(*bytes.Buffer); ok {
-		b.Grow(len(l.Data) + len(l.Extensions) + 64) // space for the record's other fields
-	}
 	sum := xxhash.New()
 	if err := c.BinaryCodec.Encode(l, io.MultiWriter(w, sum)); err != nil {
 		return err

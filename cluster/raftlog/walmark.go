@@ -24,7 +24,7 @@ func (l *walLog) StoreLog(entry *raft.Log) error { return l.StoreLogs([]*raft.Lo
 
 // StoreLogs implements raft.LogStore.
 func (l *walLog) StoreLogs(logs []*raft.Log) error {
-	if err := l.WAL.StoreLogs(logs); err != nil || len(logs) == 0 {
+	if err := l.appendRecords(logs); err != nil || len(logs) == 0 {
 		return err
 	}
 	return l.recordSynced(logs[len(logs)-1].Index)

@@ -8,14 +8,12 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/baton-cluster/baton/internal/env"
+	"github.com/baton-cluster/baton/internal/env/scratch"
 )
 
 // An append stream is a connection that carries only the pipelined AppendEntries of a leader. It
 // replaces raft's own pipeline, whose encoding by reflection takes a tenth of the processor time of a
 // small entry. The preamble announces it.
-
-// bufferKeepBytes is the largest buffer that a pipeline keeps between two requests.
-const bufferKeepBytes = 256 << 10
 
 // slowDivisor derives from the timeout of a request how long a follower may take before it counts as slow. That is
 // longer than a round trip.
@@ -76,7 +74,7 @@ func (t *streamTransport) Close() error {
 type streamPipeline struct {
 	conn    net.Conn
 	timeout time.Duration
-	buffer  []byte
+	buffer  scratch.Buffer
 	pending chan *streamFuture // requests without a response, oldest first
 	done    chan raft.AppendFuture
 	closed  chan struct{}
@@ -95,10 +93,8 @@ func newStreamPipeline(conn net.Conn, timeout time.Duration) *streamPipeline {
 
 func (p *streamPipeline) AppendEntries(req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) (raft.AppendFuture, error) {
 	f := &streamFuture{start: time.Now(), req: req, resp: resp, resolved: make(chan struct{})}
-	b := appendRequest(p.buffer[:0], req)
-	if cap(b) <= bufferKeepBytes {
-		p.buffer = b
-	}
+	b := appendRequest(p.buffer.Take(), req)
+	p.buffer.Keep(b)
 	_ = p.conn.SetWriteDeadline(env.DeadlineAfter(p.timeout)) // fails only if Write does
 	if _, err := p.conn.Write(b); err != nil {
 		return nil, err
