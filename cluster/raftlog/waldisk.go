@@ -57,16 +57,17 @@ const (
 // acknowledged, is discarded.
 func (d WALDisk) Open(dir string) (logs raft.LogStore, stable raft.StableStore, snaps raft.SnapshotStore, closer io.Closer, err error) {
 	path := filepath.Join(dir, LogDir)
-	files, beside := d.Files, d.Beside
+	files, forAppends, beside := d.Files, d.Files, d.Beside
 	if files == nil {
-		files = zeroingFiles{fs.New()}
+		files = fs.New()
+		forAppends = zeroingFiles{files}
 	}
 	if beside == nil {
 		beside = osBeside{}
 	}
 	l := &walLog{
 		path:  path,
-		files: &deferredFiles{VFS: files, segmentBytes: int64(cmp.Or(d.SegmentBytes, segmentBytesFor(DiskBytes(dir))))},
+		files: &deferredFiles{VFS: forAppends, segmentBytes: int64(cmp.Or(d.SegmentBytes, segmentBytesFor(DiskBytes(dir))))},
 	}
 	meta := &walMeta{beside.NewMetaStore(), l.files}
 	var store VoteStore
@@ -95,7 +96,7 @@ func (d WALDisk) Open(dir string) (logs raft.LogStore, stable raft.StableStore, 
 	if snaps, err = beside.OpenSnapshots(dir); err != nil {
 		return nil, nil, nil, nil, err
 	}
-	if err := l.open(path, store, meta, snaps); err != nil {
+	if err := l.open(path, files, store, meta, snaps); err != nil {
 		return nil, nil, nil, nil, DamagedFileError(path, err)
 	}
 	return l, l.vote, markedSnapshots{snaps, l.vote}, l, nil
@@ -116,7 +117,7 @@ type walLog struct {
 var _ raft.MonotonicLogStore = (*walLog)(nil)
 
 // open checks the vote and the segments, and only then repairs the effects of a crash and opens the log.
-func (l *walLog) open(path string, store VoteStore, meta *walMeta, snaps raft.SnapshotStore) (err error) {
+func (l *walLog) open(path string, files types.VFS, store VoteStore, meta *walMeta, snaps raft.SnapshotStore) (err error) {
 	var hasVote bool
 	if l.vote, hasVote, err = readVote(store); err != nil {
 		return err
@@ -129,7 +130,7 @@ func (l *walLog) open(path string, store VoteStore, meta *walMeta, snaps raft.Sn
 			return writeError{err}
 		}
 	}
-	found, err := checkWAL(path, l.files.VFS, meta)
+	found, err := checkWAL(path, files, meta)
 	if err != nil {
 		return err
 	}

@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"testing"
 
+	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft-wal/fs"
 
 	"github.com/baton-cluster/baton/test/rig"
@@ -31,6 +32,36 @@ func TestZeroingFile(t *testing.T) {
 		rig.Must(t, err)
 		if !bytes.Equal(got, want) {
 			t.Fatalf("after append %d the file differs; it has %d bytes, want %d", i, len(got), len(want))
+		}
+	}
+}
+
+// After each crash the last segment gets zeros ahead and cheap syncs, and keeps its entries and its size.
+func TestReopenedSegmentIsWrittenLikeANewOne(t *testing.T) {
+	const starts, appends = 3, 4
+	dir := filled(t, appends, false)
+	for last := uint64(appends); last <= starts*appends; {
+		l := mustWAL(t, dir)
+		for range appends {
+			last++
+			sync, err := l.StoreUnsynced([]*raft.Log{testEntry(last)})
+			rig.Must(t, err)
+			rig.Must(t, sync())
+		}
+		if f, ok := l.files.deferred.file.(*zeroingFile); !ok || !f.linked || f.written != testSegment {
+			t.Fatalf("the appends go to %#v", l.files.deferred.file)
+		}
+		for index := uint64(1); index <= last; index++ {
+			var got raft.Log
+			rig.Must(t, l.GetLog(index, &got))
+			if !bytes.Equal(got.Data, testEntry(index).Data) {
+				t.Fatalf("entry %d differs", index)
+			}
+		}
+		dir = crash(t, dir)
+		rig.Must(t, l.Close())
+		if info, err := os.Stat(tailFile(t, dir)); err != nil || info.Size() != testSegment {
+			t.Fatalf("the segment is %v: %v", info, err)
 		}
 	}
 }
