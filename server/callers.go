@@ -51,6 +51,6 @@ func (n *Node) resizeUserPool() {
 	for env.Sleep(n.ctx, n.cfg.Clock, time.Second) == nil {
 		var keyBytes uint64
 		n.cluster.FSM().View(func(st *state.Reader) { keyBytes, _ = st.RedisBudget() })
-		n.budget.SetUserBytes(n.cfg.memory().UserBytes(int(keyBytes) + n.worker.AnswerBytes() + n.budget.SessionStats().Bytes))
+		n.budget.SetUserBytes(n.cfg.memory().UserBytes(int(keyBytes) + n.worker.Answers().Bytes() + n.budget.SessionStats().Bytes))
 	}
 }

@@ -29,6 +29,9 @@ const (
 type leasedReads struct{ n *Node }
 
 func (r leasedReads) ReadAtOnce(req *wire.UnownedReq) *wire.UnownedResp {
+	if req.GetLogin() != nil {
+		return r.n.logins.ReadAsLeader(req)
+	}
 	return r.n.worker.NodeCalls().ReadAtOnce(req)
 }
 

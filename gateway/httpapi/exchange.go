@@ -12,6 +12,7 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/baton-cluster/baton/internal/loginop"
 	"github.com/baton-cluster/baton/internal/measure/tracing"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/rpcnet/connlimit"
@@ -41,8 +42,8 @@ type exchange struct {
 	uptime context.Context
 	// streaming is set once the header of an event stream has been sent.
 	streaming bool
-	// outcome is that of the last operation on one login.
-	outcome string
+	// outcome is that of an operation on one login.
+	outcome loginop.Outcome
 
 	stepWritten int // bytes of the response since the last multiple of stepBytes
 }

@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/baton-cluster/baton/internal/loginop"
 	"github.com/baton-cluster/baton/internal/measure/meter"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/store/state"
@@ -51,15 +52,27 @@ func (c *counters) addRequest(route string, code wire.Code) {
 	c.requests[Outcome{cmp.Or(route, "other"), code}]++
 }
 
-// measureLoginRequest records an operation on logins that has ended with code. A sender without a valid token can only add to
-// the figures of a site that exists, so strangers cannot use up the names of the metrics.
-func (x *exchange) measureLoginRequest(began time.Time, code wire.Code) {
-	if code == wire.Code_OK && x.outcome == outcomeRefused {
-		code = wire.LoginRefused
+// ending says how a request has ended.
+type ending struct {
+	began      time.Time
+	code       wire.Code
+	outcome    loginop.Outcome // of an operation on one login
+	isAdmitted bool            // the sender's credentials were accepted
+}
+
+// measure counts a request. A sender without a valid token can only add to the figures of a site that exists, so strangers
+// cannot use up the names of the metrics.
+func (a *API) measure(q *request, e ending) {
+	a.counts.addRequest(q.route.label, e.code)
+	if q.site == "" {
+		return
 	}
-	r := meter.LoginRequest{Site: x.site, Operation: x.route.path, Known: x.caller != nil, Took: time.Since(began), Code: code}
+	r := meter.LoginRequest{Site: q.site, Operation: q.route.path, Known: e.isAdmitted, Took: time.Since(e.began), Code: e.code}
+	if e.code == wire.Code_OK && e.outcome == loginop.Refused {
+		r.Code = wire.LoginRefused
+	}
 	if !r.Known {
-		x.api.cfg.Views.local.View(func(st *state.Reader) { r.Known = st.Site(x.site).HasServed || st.HasLogins(x.site) })
+		a.cfg.Views.local.View(func(st *state.Reader) { r.Known = st.Site(q.site).HasServed || st.HasLogins(q.site) })
 	}
-	x.api.cfg.Meter.RecordLoginRequest(r)
+	a.cfg.Meter.RecordLoginRequest(r)
 }

@@ -244,7 +244,7 @@ var sessionMutants = []Mutant{
 		Test:      "TestRememberedAnswers",
 		Complaint: `an answer has outlived`,
 		Edits: []Edit{
-			{"worker/internal/unowned/answers.go", " || a.stamp != stamp", ""},
+			{"worker/answers/answers.go", "a.Stamp != stamp || ", ""},
 		},
 	},
 	{
@@ -256,9 +256,9 @@ var sessionMutants = []Mutant{
 		Complaint: `a dead cookie has got an answer`,
 		Edits: []Edit{
 			{
-				"worker/internal/unowned/leased.go",
-				"\tvar evictions [3]uint64\n",
-				"\tif a != nil {\n\t\treturn a.login.respond(&wire.LoginOp{Verifier: a.login.verifier}, nowUS)\n\t}\n\tvar evictions [3]uint64\n",
+				"server/internal/logins/leader_read.go",
+				"\tvar evictions answers.Stamp\n",
+				"\tif a != nil {\n\t\treturn a.login.respond(&wire.LoginOp{Verifier: a.login.verifier}, nowUS)\n\t}\n\tvar evictions answers.Stamp\n",
 			},
 		},
 	},

@@ -13,7 +13,7 @@ import (
 type Leaders interface {
 	// MayNeedNoOwner is that of worker.NodeCalls.
 	MayNeedNoOwner(_ *wire.UnownedReq, isKnownGone bool) bool
-	// SendToLeader passes a request to worker.NodeCalls.ServeUnowned at the leader of its session's cell.
+	// SendToLeader makes one attempt to have the leader of a session's cell serve a request.
 	SendToLeader(context.Context, *wire.UnownedReq) (*wire.UnownedResp, error)
 }
 

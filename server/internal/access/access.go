@@ -19,6 +19,7 @@ import (
 	"github.com/baton-cluster/baton/cluster/roster"
 	"github.com/baton-cluster/baton/internal/api"
 	"github.com/baton-cluster/baton/internal/env"
+	"github.com/baton-cluster/baton/internal/loginop"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/rpcnet/peer"
 	"github.com/baton-cluster/baton/server/internal/operator"
@@ -36,7 +37,7 @@ type Worker interface {
 // Logins reaches the logins of a user in all cells. Package server/internal/logins documents its methods.
 type Logins interface {
 	SitesOf(ctx context.Context, user string) ([]string, error)
-	EndAll(ctx context.Context, site, user, except string, once *wire.RecordEndedLogins) (int, error)
+	EndAll(ctx context.Context, from loginop.Sender, user, except string) (int, error)
 }
 
 // Config holds the dependencies of a Service. All fields are required.
@@ -134,7 +135,7 @@ func (s *Service) endLogins(ctx context.Context, req admin.DisconnectRequest) (s
 	case len(sites) == 1:
 		var endErr error
 		site = sites[0]
-		ended, endErr = s.cfg.Logins.EndAll(ctx, site, req.Identity, "", nil)
+		ended, endErr = s.cfg.Logins.EndAll(ctx, loginop.Sender{Site: site}, req.Identity, "")
 		err = cmp.Or(err, endErr)
 	}
 	if err != nil {

@@ -1,199 +1,95 @@
-// Package logins lists and ends the logins of a user or of a site, in all cells. The HTTP API, revocations and operators use it.
+// Package logins runs the operations on web servers' logins, in all cells. The HTTP API, revocations and operators use it.
 //
-// It does not decide who may do that, and it has none of the rules for a single login: package store has those.
+// An operation on one login passes these files in order:
+//
+//   - prepare.go checks it, and makes the request to the leader of the login's cell;
+//   - send.go gets that request there, and turns the response into a result;
+//   - leader_read.go or leader_change.go serves it at the leader.
+//
+// check.go, user.go, site.go and import.go have the operations on many logins.
+//
+// The package does not decide who may use a site: the gateway has checked that. Nor does it decide the outcome of a change: a
+// login has no owner, so package store has those rules.
 package logins
 
 import (
-	"cmp"
 	"context"
-	"slices"
-	"time"
 
 	"github.com/baton-cluster/baton/cells"
-	"github.com/baton-cluster/baton/internal/api"
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/store/state"
+	"github.com/baton-cluster/baton/worker/answers"
 	"github.com/baton-cluster/baton/worker/listing"
 )
 
-const (
-	// pageMax is the most logins that are listed before they are ended.
-	pageMax = 4 * wire.EndedLoginsMax
-	// attemptsMax and retryPause let a request outlast the moment in which a login or its slot is between two cells.
-	attemptsMax = 20
-	retryPause  = 100 * time.Millisecond
-)
+// Worker is the subset of worker.NodeCalls that the leader uses. So logins share the checks and the load of all other requests.
+type Worker interface {
+	CheckAPIToken(hash []byte) *wire.Error
+	AdmitWrite(session string, caller wire.CallerKey) *wire.Error
+	Propose(context.Context, ...*wire.Command) ([]*wire.Result, error)
+	CountUnowned()
+}
+
+// LeasedReads is the subset of httpapi.LeasedReads that passes reads to the leader of this cell.
+type LeasedReads interface {
+	MayBeLeased(*wire.UnownedReq) bool
+	ReadTogether(context.Context, []*wire.UnownedReq) []*wire.UnownedResp
+}
 
 // Config holds the dependencies of a Service. All fields are required.
 type Config struct {
+	NodeID  string
 	Listing listing.Cells
 	Cells   *cells.Client
 	Clock   env.Clock
+	View    func(func(*state.Reader))
+	Leased  LeasedReads
+	// SendToLeader is that of nodecall.Caller. It ends at ServeAsLeader.
+	SendToLeader func(context.Context, *wire.UnownedReq) (*wire.UnownedResp, error)
+
+	// The remaining fields serve the leader.
+	Worker  Worker
+	Answers *answers.Cache
+	// LogTime returns this node's estimate of log time in microseconds.
+	LogTime func() uint64
+	// CatchUp returns when View shows all entries that were committed before the call.
+	CatchUp func(context.Context) error
+	// Stamp is that of keyread.Service. If it reports true, View has the latest state of a login without CatchUp.
+	Stamp func(session string) (_ answers.Stamp, isCurrent bool)
 }
 
-// Service is safe for concurrent use. Its methods fail with RETRY or UNAVAILABLE unless each cell has answered.
+// Service is safe for concurrent use. Its operations on many logins fail with RETRY or UNAVAILABLE unless each cell has answered.
 type Service struct{ cfg Config }
 
 // New returns a Service.
 func New(cfg Config) *Service { return &Service{cfg} }
 
-// List returns a page of the session ids of a user's logins, and the After of the next page, if there is one.
-func (s *Service) List(ctx context.Context, user string, p state.Page) (ids []string, next string, err error) {
-	err = s.retry(ctx, func() (err error) {
-		ids, next, err = s.cfg.Listing.ListLogins(ctx, user, p)
-		return err
-	})
-	return ids, next, err
-}
-
-// SitesOf returns the sites at which a user of that name has logins. With an error, it returns those that it has found.
-func (s *Service) SitesOf(ctx context.Context, user string) (sites []string, failure error) {
-	for p := (state.Page{Prefix: api.LoginPrefix, Limit: 1}); ; {
-		ids, _, err := s.cfg.Listing.ListLogins(ctx, user, p)
-		if err != nil && len(ids) == 0 && len(sites) == 0 {
-			ids, _, err = s.List(ctx, user, p)
-		}
-		failure = cmp.Or(failure, err)
-		if len(ids) == 0 {
-			return sites, failure
-		}
-		site, _, _ := api.CutLoginID(ids[0])
-		sites = append(sites, site)
-		p.After = api.SitePrefix(site) + "~" // beyond all handles
+// ServeAsLeader serves a request for one login of this cell. It is cheapest at the leader, but does not depend on that. A refusal
+// in the response is not recorded under the request's idempotency key. After an error a change may still take effect, and may be
+// repeated under the same key.
+func (s *Service) ServeAsLeader(ctx context.Context, req *wire.UnownedReq) (resp *wire.UnownedResp, err error) {
+	if req.GetLogin().GetChange() != nil {
+		resp, err = s.change(ctx, req)
+	} else if resp = s.readUnderLease(req); resp == nil {
+		resp, err = s.read(ctx, req)
 	}
+	return s.sign(resp), err
 }
 
-// End ends the login with the given session id if it has that user, and reports whether it has. once is as for EndAll.
-func (s *Service) End(ctx context.Context, user, id string, once *wire.RecordEndedLogins) (bool, error) {
-	e := ending{Service: s, user: user, once: once}
-	err := s.retry(ctx, func() error {
-		if err := e.endBatch(ctx, []string{id}); err != nil {
-			return err
-		}
-		_, err := e.record(ctx, e.count == 0) // a request that has ended nothing needs no record, but may be a repeat
-		return err
-	})
-	return e.count > 0, err
-}
-
-// EndAll ends a user's logins at a site, apart from the one with the session id except, and returns their number. A login
-// keeps its id when its cookie changes, so none escapes. If a cell does not answer, EndAll ends the logins in the other cells
-// before it fails.
-//
-// once is nil, or names the request's idempotency record by its fields Session and Record. A repeat then has the first
-// outcome, and ends no login that has begun since.
-func (s *Service) EndAll(ctx context.Context, site, user, except string, once *wire.RecordEndedLogins) (int, error) {
-	e := ending{Service: s, site: site, user: user, except: except, once: once}
-	err := s.retry(ctx, func() error { return e.run(ctx) })
-	return e.count, err
-}
-
-func (s *Service) retry(ctx context.Context, attempt func() error) error {
-	for n := 1; ; n++ {
-		err := attempt()
-		if wire.CodeOf(err) != wire.Code_RETRY || n == attemptsMax || env.Sleep(ctx, s.cfg.Clock, retryPause) != nil {
-			return err
-		}
-	}
-}
-
-// ending is one request that ends a user's logins.
-type ending struct {
-	*Service
-	site, user, except string
-	once               *wire.RecordEndedLogins
-	count              int
-}
-
-// run makes one pass over the user's logins. It goes on after a cell has failed, and returns the first failure.
-func (e *ending) run(ctx context.Context) (failure error) {
-	for p := (state.Page{Prefix: api.SitePrefix(e.site), Limit: pageMax}); ; {
-		ids, next, err := e.cfg.Listing.ListLogins(ctx, e.user, p)
-		failure = cmp.Or(failure, err)
-		ids = slices.DeleteFunc(ids, func(id string) bool { return id == e.except })
-		if len(ids) > 0 {
-			// The order matters. If the request has no outcome after the list was read, all listed logins are older than its outcome.
-			isRepeat, err := e.record(ctx, true)
-			if isRepeat || err != nil && failure == nil {
-				return err
-			}
-		}
-		for batch := range slices.Chunk(ids, wire.EndedLoginsMax) {
-			failure = cmp.Or(failure, e.endBatch(ctx, batch))
-		}
-		if next == "" {
-			break
-		}
-		p.After = next
-	}
-	if failure == nil {
-		_, failure = e.record(ctx, false)
-	}
-	return failure
-}
-
-// record stores the request's outcome, or only looks for it in a dry run. If there is one already, e takes its count.
-func (e *ending) record(ctx context.Context, isDryRun bool) (isRepeat bool, _ error) {
-	if e.once == nil {
-		return false, nil
-	}
-	c := &wire.RecordEndedLogins{Session: e.once.GetSession(), Record: e.once.GetRecord(), Count: uint64(e.count), DryRun: isDryRun}
-	res, err := e.cfg.Cells.ProposeForSession(ctx, &wire.Command{Kind: &wire.Command_RecordEndedLogins{RecordEndedLogins: c}})
-	if err = cmp.Or(err, refusal(res)); err != nil {
-		return false, err
-	}
-	if res.GetDuplicate() {
-		e.count = int(res.GetEndedLogins())
-	}
-	return res.GetDuplicate(), nil
-}
-
-// endBatch ends up to wire.EndedLoginsMax logins of the user.
-func (e *ending) endBatch(ctx context.Context, ids []string) error {
-	count, err := e.endInCells(ctx, ids, func(ids []string) *wire.Command {
-		return &wire.Command{Kind: &wire.Command_EndUserLogins{EndUserLogins: &wire.EndUserLogins{User: e.user, Sessions: ids}}}
-	})
-	e.count += count
-	return err
-}
-
-// endInCells ends up to wire.EndedLoginsMax logins with the commands that newCommand returns, and counts them. Each command goes
-// to the cell of the first remaining login, and skips the logins that are elsewhere.
-func (s *Service) endInCells(ctx context.Context, ids []string, newCommand func(ids []string) *wire.Command) (count int, failure error) {
-	for len(ids) > 0 {
-		first := ids[0]
-		err := s.cfg.Cells.Follow(first, func(cell uint32) (next uint32, elsewhere bool, _ error) {
-			listed := ids
-			results, err := s.cfg.Cells.Propose(ctx, cell, newCommand(listed))
-			if err != nil {
-				return 0, false, err
-			}
-			if err := refusal(results[0]); err != nil {
-				return 0, false, err
-			}
-			count += int(results[0].GetEndedLogins())
-			ids = nil
-			for _, i := range results[0].GetSkipped() {
-				ids = append(ids, listed[i])
-			}
-			return results[0].GetCell(), slices.Contains(ids, first), nil
-		})
-		if err != nil {
-			failure = cmp.Or(failure, err)
-			ids = ids[1:]
-		}
-	}
-	return count, failure
-}
-
-func refusal(res *wire.Result) error {
-	switch code := res.GetCode(); code {
-	case wire.Code_OK:
+// ReadAsLeader is ServeAsLeader for a read that need not wait. It returns nil for all other requests.
+func (s *Service) ReadAsLeader(req *wire.UnownedReq) *wire.UnownedResp {
+	if req.GetLogin().GetChange() != nil {
 		return nil
-	case wire.Code_IDEMPOTENCY_KEY_REUSED:
-		return wire.Errorf(code, "the idempotency key was used with another input: use a new key for each request")
-	default:
-		return wire.Errorf(code, "a cell cannot end logins at the moment: retry")
 	}
+	return s.sign(s.readUnderLease(req))
+}
+
+// sign counts a request that has been served, and names this node in its response, which may be nil.
+func (s *Service) sign(resp *wire.UnownedResp) *wire.UnownedResp {
+	if resp != nil && resp.GetReply().GetCode() != wire.Code_OTHER_CELL {
+		s.cfg.Worker.CountUnowned()
+		resp.Node = s.cfg.NodeID
+	}
+	return resp
 }

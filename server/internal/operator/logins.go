@@ -8,6 +8,7 @@ import (
 
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/internal/api"
+	"github.com/baton-cluster/baton/internal/loginop"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/server/internal/usage"
 	"github.com/baton-cluster/baton/store/state"
@@ -15,7 +16,7 @@ import (
 
 // Logins ends logins in all cells. Package server/internal/logins documents its methods.
 type Logins interface {
-	EndAll(ctx context.Context, site, user, except string, once *wire.RecordEndedLogins) (int, error)
+	EndAll(ctx context.Context, from loginop.Sender, user, except string) (int, error)
 	EndOfSite(ctx context.Context, site string, anonymousOnly bool, after string) (count int, next string, _ error)
 }
 
@@ -96,7 +97,7 @@ func (o *Operator) endLogins(ctx context.Context, req admin.EndLoginsRequest) (o
 		if req.User == "" || req.Anonymous || req.All {
 			return out, wire.Errorf(wire.Code_BAD_REQUEST, "select the logins of a user, the anonymous logins, or all logins")
 		}
-		out.Count, err = o.cfg.Logins.EndAll(ctx, req.Site, req.User, "", nil)
+		out.Count, err = o.cfg.Logins.EndAll(ctx, loginop.Sender{Site: req.Site}, req.User, "")
 	}
 	return out, err
 }

@@ -1,25 +1,23 @@
-package httpapi
+package logins
 
 import (
-	"cmp"
 	"context"
 	"math/rand/v2"
-	"net/http"
 	"sync"
 	"time"
 
 	"golang.org/x/sync/errgroup"
 
 	"github.com/baton-cluster/baton/internal/api"
+	"github.com/baton-cluster/baton/internal/loginop"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/worker/admission"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // A store watches the logins of its WebSockets by checking them all every few seconds. A check reports only what it knows to have
 // ended, so neither an outage nor a cell that is down closes a socket.
 
 const (
-	checkedLoginsMax = 1000
 	// checksAtOnce bounds the single reads of one request in each cell, and checkTimeout the time for all of them.
 	checksAtOnce = 32
 	checkTimeout = time.Second
@@ -38,49 +36,31 @@ func (c *loginCheck) hasEnded() bool {
 	return hasOtherUser || reply.GetCode() == wire.LoginEnded
 }
 
-func (x *exchange) serveCheckLogins() error {
-	var o struct {
-		Logins []struct {
-			Cookie string `json:"cookie"`
-			User   string `json:"user"`
-		} `json:"logins"`
-	}
-	if err := cmp.Or(decodeOptions(x.body, &o), x.checkBackend()); err != nil {
-		return err
-	}
-	if len(o.Logins) > checkedLoginsMax {
-		return wire.Errorf(wire.Code_BAD_REQUEST, "a check has at most %d logins: send several", checkedLoginsMax)
-	}
-	if err := x.caller.Await(x.ctx, admission.WorkAttach); err != nil {
-		return err
-	}
-	checks, call := make([]*loginCheck, len(o.Logins)), &wire.NodeCall{Caller: x.who.external()}
-	for i, l := range o.Logins {
+// FindEnded returns the indexes of the logins that are known to have ended, or to have another user.
+func (s *Service) FindEnded(ctx context.Context, from loginop.Sender, logins []loginop.Watched) []int {
+	checks := make([]*loginCheck, len(logins))
+	for i, l := range logins {
 		cookie := api.ParseCookie(l.Cookie)
 		op := &wire.LoginOp{Verifier: cookie.Verifier, OnlyUser: true}
-		checks[i] = &loginCheck{user: l.User, req: &wire.UnownedReq{Session: x.loginID(cookie.Handle), Login: op, Call: call}}
+		checks[i] = &loginCheck{user: l.User, req: newRequest(from.Caller, loginID(from.Site, cookie.Handle), op)}
 	}
-	x.checkTogether(checks)
-	x.checkOneByOne(checks)
+	s.checkTogether(ctx, checks)
+	s.checkOneByOne(ctx, checks)
 	ended := []int{}
 	for i, c := range checks {
 		if c.hasEnded() {
 			ended = append(ended, i)
 		}
 	}
-	x.writeJSON(http.StatusOK, struct {
-		Outcome string `json:"outcome"`
-		Ended   []int  `json:"ended"`
-	}{outcomeDone, ended})
-	return nil
+	return ended
 }
 
 // checkTogether reads in one call those logins that this cell's leader can serve under its lease.
-func (x *exchange) checkTogether(checks []*loginCheck) {
+func (s *Service) checkTogether(ctx context.Context, checks []*loginCheck) {
 	var leased []*loginCheck
 	var reqs []*wire.UnownedReq
 	for _, c := range checks {
-		if x.api.cfg.Leased.MayBeLeased(c.req) {
+		if s.cfg.Leased.MayBeLeased(c.req) {
 			leased = append(leased, c)
 			reqs = append(reqs, c.req)
 		}
@@ -88,7 +68,7 @@ func (x *exchange) checkTogether(checks []*loginCheck) {
 	if len(reqs) == 0 {
 		return
 	}
-	for i, resp := range x.api.cfg.Leased.ReadTogether(x.ctx, reqs) {
+	for i, resp := range s.cfg.Leased.ReadTogether(ctx, reqs) {
 		if reply := resp.GetReply(); reply != nil && reply.GetCode() != wire.Code_OTHER_CELL {
 			leased[i].resp = resp
 		}
@@ -97,15 +77,16 @@ func (x *exchange) checkTogether(checks []*loginCheck) {
 
 // checkOneByOne reads the remaining logins. The cells do not wait for each other. The order is random, so that each login has
 // its turn in some check even if the time is too short for all.
-func (x *exchange) checkOneByOne(checks []*loginCheck) {
-	byCell := map[*foreignCell][]*loginCheck{}
+func (s *Service) checkOneByOne(ctx context.Context, checks []*loginCheck) {
+	byCell := map[uint32][]*loginCheck{}
 	for _, i := range rand.Perm(len(checks)) {
 		if c := checks[i]; c.resp == nil {
-			cell := x.api.cells.find(c.req.GetSession())
+			var cell uint32
+			s.cfg.View(func(st *state.Reader) { cell, _ = st.Cells().CellOf(c.req.GetSession()) })
 			byCell[cell] = append(byCell[cell], c)
 		}
 	}
-	ctx, cancel := context.WithTimeout(x.ctx, checkTimeout)
+	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()
 	var cells sync.WaitGroup
 	for _, remaining := range byCell {
@@ -115,7 +96,7 @@ func (x *exchange) checkOneByOne(checks []*loginCheck) {
 			for _, c := range remaining {
 				reads.Go(func() (err error) {
 					if ctx.Err() == nil {
-						c.resp, err = x.api.cfg.Sessions.SendToLeader(ctx, c.req)
+						c.resp, err = s.cfg.SendToLeader(ctx, c.req)
 					}
 					return err
 				})

@@ -1,0 +1,158 @@
+package httpapi
+
+import (
+	"cmp"
+	"net/http"
+
+	"github.com/baton-cluster/baton/internal/api"
+	"github.com/baton-cluster/baton/internal/loginop"
+	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/worker/admission"
+)
+
+// checkedLoginsMax bounds the logins of one check.
+const checkedLoginsMax = 1000
+
+func (x *exchange) loginSender() loginop.Sender {
+	return loginop.Sender{Site: x.site, Caller: x.who.external(), Key: x.key}
+}
+
+// checkUserRequest checks the caller and the options of an operation on a user's logins. handle may be empty.
+func (x *exchange) checkUserRequest(user, handle string) error {
+	switch {
+	case user == "":
+		return wire.Errorf(wire.Code_BAD_REQUEST, `name the user in the body: {"user": "…"}`)
+	case handle != "" && !api.IsHandle(handle):
+		return wire.Errorf(wire.Code_BAD_REQUEST, "%.40q is not the id of a login: take it from a list or a load", handle)
+	}
+	return cmp.Or(wire.CheckLoginUser(user), x.checkBackend(), x.caller.Await(x.ctx, admission.WorkAttach))
+}
+
+type listedLogin struct {
+	ID          string            `json:"id"`
+	UserSinceMS int64             `json:"user_since_ms"`
+	UsedMS      int64             `json:"used_ms"`
+	Fields      map[string][]byte `json:"fields,omitempty"`
+	Value       []byte            `json:"value,omitempty"`
+}
+
+type loginsPage struct {
+	Outcome loginop.Outcome `json:"outcome"`
+	Logins  []listedLogin   `json:"logins"`
+	Next    string          `json:"next,omitempty"`
+}
+
+func (x *exchange) serveListLogins() error {
+	var o struct {
+		User  string `json:"user"`
+		After string `json:"after"`
+	}
+	if err := decodeOptions(x.body, &o); err != nil {
+		return err
+	}
+	if err := x.checkUserRequest(o.User, o.After); err != nil {
+		return err
+	}
+	logins, next, err := x.api.cfg.Logins.List(x.ctx, x.loginSender(), o.User, o.After)
+	if err != nil {
+		return err
+	}
+	page := loginsPage{Outcome: loginop.Done, Logins: []listedLogin{}, Next: next}
+	for _, l := range logins {
+		page.Logins = append(page.Logins, listedLogin{
+			ID:          l.Handle,
+			UserSinceMS: l.Login.GetUserSinceUs() / 1000,
+			UsedMS:      l.Login.GetUsedUs() / 1000,
+			Fields:      fieldsOf(l.Login),
+			Value:       l.Login.GetValue().GetData(),
+		})
+	}
+	return x.writeLogins(page)
+}
+
+func (x *exchange) serveEndOneLogin() error {
+	var o struct {
+		User string `json:"user"`
+		ID   string `json:"id"`
+	}
+	if err := decodeOptions(x.body, &o); err != nil {
+		return err
+	}
+	if err := x.checkUserRequest(o.User, ""); err != nil {
+		return err
+	}
+	hasEnded, err := x.api.cfg.Logins.EndOne(x.ctx, x.loginSender(), o.User, o.ID)
+	if err != nil {
+		return err
+	}
+	body := loginBody{Outcome: loginop.Ended}
+	if hasEnded {
+		body.Outcome = loginop.Done
+	}
+	x.writeJSON(http.StatusOK, body)
+	return nil
+}
+
+func (x *exchange) serveEndAllLogins() error {
+	var o struct {
+		User   string `json:"user"`
+		Except string `json:"except"`
+	}
+	if err := decodeOptions(x.body, &o); err != nil {
+		return err
+	}
+	if err := x.checkUserRequest(o.User, o.Except); err != nil {
+		return err
+	}
+	count, err := x.api.cfg.Logins.EndAll(x.ctx, x.loginSender(), o.User, o.Except)
+	if err != nil {
+		if wire.CodeOf(err) == wire.Code_RETRY {
+			x.w.Header().Set("Retry-After", "1") // any other node would need the same cell
+		}
+		return err
+	}
+	x.writeJSON(http.StatusOK, struct {
+		Outcome loginop.Outcome `json:"outcome"`
+		Count   int             `json:"count"`
+	}{loginop.Done, count})
+	return nil
+}
+
+func (x *exchange) serveCheckLogins() error {
+	var o struct {
+		Logins []loginop.Watched `json:"logins"`
+	}
+	if err := cmp.Or(decodeOptions(x.body, &o), x.checkBackend()); err != nil {
+		return err
+	}
+	if len(o.Logins) > checkedLoginsMax {
+		return wire.Errorf(wire.Code_BAD_REQUEST, "a check has at most %d logins: send several", checkedLoginsMax)
+	}
+	if err := x.caller.Await(x.ctx, admission.WorkAttach); err != nil {
+		return err
+	}
+	x.writeJSON(http.StatusOK, struct {
+		Outcome loginop.Outcome `json:"outcome"`
+		Ended   []int           `json:"ended"`
+	}{loginop.Done, x.api.cfg.Logins.FindEnded(x.ctx, x.loginSender(), o.Logins)})
+	return nil
+}
+
+func (x *exchange) serveImportLogins() error {
+	var step loginop.Import
+	if err := cmp.Or(decodeOptions(x.body, &step), x.checkBackend()); err != nil {
+		return err
+	}
+	if err := x.caller.Await(x.ctx, admission.WorkAttach+len(step.Logins)*admission.WorkCall); err != nil {
+		return err
+	}
+	run, next, err := x.api.cfg.Logins.Import(x.ctx, x.loginSender(), &step)
+	if err == nil {
+		x.writeJSON(http.StatusOK, struct {
+			Outcome loginop.Outcome `json:"outcome"`
+			Run     uint64          `json:"run"`
+			Next    string          `json:"next,omitempty"`
+		}{loginop.Done, run, next})
+	}
+	return err
+}
