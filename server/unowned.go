@@ -11,17 +11,34 @@ import (
 	"github.com/baton-cluster/baton/worker"
 )
 
-// The calls for logins, and for the keys of sleeping sessions: to the leader of this cell, and to that of another.
+// leaderMethod is a call to the leader of this node's cell, and the same call to the leader of another.
+type leaderMethod[Req, Resp any] struct{ own, other peer.Method[Req, Resp] }
+
+// The calls for logins, and for the keys of sleeping sessions.
 var (
-	callUnowned = peer.Method[*wire.UnownedReq, *wire.UnownedResp]{
-		Name:     "session.unowned",
-		ServedBy: peer.NodeOfOwnCell,
-		Lane:     peer.SessionLane,
+	callUnowned = leaderMethod[*wire.UnownedReq, *wire.UnownedResp]{
+		own: peer.Method[*wire.UnownedReq, *wire.UnownedResp]{
+			Name:     "session.unowned",
+			ServedBy: peer.NodeOfOwnCell,
+			Lane:     peer.SessionLane,
+		},
+		other: peer.Method[*wire.UnownedReq, *wire.UnownedResp]{
+			Name:     "cell.unowned",
+			ServedBy: peer.LeaderOfCell,
+			Lane:     peer.SessionLane,
+		},
 	}
-	callUnownedInCell = peer.Method[*wire.UnownedReq, *wire.UnownedResp]{
-		Name:     "cell.unowned",
-		ServedBy: peer.LeaderOfCell,
-		Lane:     peer.SessionLane,
+	callSaves = leaderMethod[*wire.LoginSavesReq, *wire.LoginSavesResp]{
+		own: peer.Method[*wire.LoginSavesReq, *wire.LoginSavesResp]{
+			Name:     "session.saves",
+			ServedBy: peer.NodeOfOwnCell,
+			Lane:     peer.SessionLane,
+		},
+		other: peer.Method[*wire.LoginSavesReq, *wire.LoginSavesResp]{
+			Name:     "cell.saves",
+			ServedBy: peer.LeaderOfCell,
+			Lane:     peer.SessionLane,
+		},
 	}
 )
 
@@ -43,10 +60,13 @@ func (n *Node) newLogins() *logins.Service {
 		LogTime:      n.cluster.LogTimeUS,
 		CatchUp:      n.worker.Router().CatchUpPassively,
 		Stamp:        n.cluster.Keyspace().Stamp,
+		SendSaves: func(ctx context.Context, cell uint32, req *wire.LoginSavesReq) (*wire.LoginSavesResp, error) {
+			return callSaves.try(ctx, n, cell, n.logins.SaveAsLeader, req)
+		},
 	})
 }
 
-// serveUnowned is the leader's end of those calls.
+// serveUnowned is the leader's end of callUnowned.
 func (n *Node) serveUnowned(ctx context.Context, req *wire.UnownedReq) (*wire.UnownedResp, error) {
 	if req.GetLogin() != nil {
 		return n.logins.ServeAsLeader(ctx, req)
@@ -63,31 +83,40 @@ type leaderCalls struct {
 // SendToLeader makes one attempt in each cell, so no copy of the request is on its way after a success.
 func (c leaderCalls) SendToLeader(ctx context.Context, req *wire.UnownedReq) (resp *wire.UnownedResp, err error) {
 	err = c.n.cells.Follow(req.GetSession(), func(cell uint32) (next uint32, elsewhere bool, err error) {
-		if cell == c.n.cells.ID() {
-			resp, err = c.sendToOwnLeader(ctx, req)
-		} else {
-			resp, err = cells.Try(ctx, c.n.cells, cell, callUnownedInCell, 0, req)
-		}
+		resp, err = callUnowned.try(ctx, c.n, cell, c.n.serveUnowned, req)
 		return resp.GetCell(), resp.GetReply().GetCode() == wire.Code_OTHER_CELL, err
 	})
 	return resp, err
 }
 
-// sendToOwnLeader stops waiting when the leader changes.
-func (c leaderCalls) sendToOwnLeader(ctx context.Context, req *wire.UnownedReq) (*wire.UnownedResp, error) {
-	route, local, addr := c.n.cluster.LeaderRoute()
+func (m leaderMethod[Req, Resp]) register(s *peer.Services, serve func(context.Context, Req) (Resp, error)) {
+	m.own.Register(s, serve)
+	m.other.Register(s, serve)
+}
+
+// try makes one attempt at the leader of a cell. If that is this node, it calls serve. It stops waiting when the leader changes.
+func (m leaderMethod[Req, Resp]) try(
+	ctx context.Context,
+	n *Node,
+	cell uint32,
+	serve func(context.Context, Req) (Resp, error),
+	req Req,
+) (resp Resp, err error) {
+	if cell != n.cells.ID() {
+		return cells.Try(ctx, n.cells, cell, m.other, 0, req)
+	}
+	route, local, addr := n.cluster.LeaderRoute()
 	switch {
 	case local:
-		return c.n.serveUnowned(ctx, req)
+		return serve(ctx, req)
 	case addr == "":
-		return nil, wire.Errorf(wire.Code_RETRY, "the cluster has no leader at the moment")
+		return resp, wire.Errorf(wire.Code_RETRY, "the cluster has no leader at the moment")
 	}
 	ctx, cancel := context.WithTimeout(ctx, unownedTimeout)
 	defer cancel()
 	defer context.AfterFunc(route, cancel)()
-	resp, err := callUnowned.Call(ctx, c.n.peers, addr, req)
-	if err != nil {
-		return nil, wire.Errorf(wire.Code_RETRY, "the leader has not served the request: %s", wire.AsError(err).Message)
+	if resp, err = m.own.Call(ctx, n.peers, addr, req); err != nil {
+		err = wire.Errorf(wire.Code_RETRY, "the leader has not served the request: %s", wire.AsError(err).Message)
 	}
-	return resp, nil
+	return resp, err
 }

@@ -31,7 +31,8 @@ func TestAPI(t *testing.T) {
 		{"pushes", testPushes}, {"gaps", testGaps}, {"lives", testLives}, {"late copies", testLateCopies}, {"user rate", testUserRate},
 		{"logins", testLogins}, {"lists", testLists}, {"open tokens", testOpenTokens}, {"revocations", testRevocations},
 		{"create", testCreate}, {"listeners restart the TTL", testEventStreamRestartsTheTTL},
-		{"web servers", testWebLogins}, {"import", testLoginImport}, {"socket", testSocket}, {"updates", testUpdates},
+		{"web servers", testWebLogins}, {"import", testLoginImport}, {"socket", testSocket},
+		{"saves together", testSavesTogether}, {"updates", testUpdates},
 		{"listings", testListings}, {"slow queries", testSlowQueries}, {"stop", testStop},
 	}
 	passed := 0

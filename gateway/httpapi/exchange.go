@@ -1,10 +1,10 @@
 package httpapi
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"encoding/json"
+	jsonv2 "encoding/json/v2"
 	"errors"
 	"io"
 	"net/http"
@@ -21,7 +21,7 @@ import (
 )
 
 // firstReadBytes is the initial buffer for a body. It doubles as the bytes arrive, so a body that is only announced
-// holds little memory.
+// holds little memory. A back end that has sent stepBytes gets the announced size at once.
 const firstReadBytes = 4 << 10
 
 // exchange is one request and its response.
@@ -287,6 +287,9 @@ func (x *exchange) readBody(bytesMax int, reserve func(admission.Usage) error) e
 			}
 			x.body = append(make([]byte, 0, size), x.body...)
 			size = min(2*size, most)
+			if x.who.token != nil && x.r.ContentLength > 0 && size > stepBytes {
+				size = most
+			}
 		}
 		n, err := x.r.Body.Read(x.body[len(x.body):min(cap(x.body), stepEnd)])
 		switch x.body = x.body[:len(x.body)+n]; {
@@ -327,14 +330,15 @@ func checkJSON(input []byte) error {
 	return nil
 }
 
+// strictOptions decode like a json.Decoder that disallows unknown fields, which would copy its input.
+var strictOptions = jsonv2.JoinOptions(json.DefaultOptionsV1(), jsonv2.RejectUnknownMembers(true))
+
 // decodeOptions decodes a body that is empty or a JSON object into the struct that v points to.
 func decodeOptions(body []byte, v any) error {
 	if len(body) == 0 {
 		return nil
 	}
-	d := json.NewDecoder(bytes.NewReader(body))
-	d.DisallowUnknownFields()
-	if err := d.Decode(v); err != nil {
+	if err := jsonv2.Unmarshal(body, v, strictOptions); err != nil {
 		return wire.Errorf(wire.Code_BAD_REQUEST, "invalid body: %.200v", err)
 	}
 	return nil

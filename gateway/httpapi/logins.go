@@ -23,6 +23,7 @@ type Logins interface {
 	PrepareSave(loginop.Sender, *loginop.Save) (loginop.Op, error)
 	PrepareEnd(loginop.Sender, loginop.End) (loginop.Op, error)
 	Serve(context.Context, loginop.Op) (loginop.Result, error)
+	SaveTogether(context.Context, []loginop.Op) []loginop.Result
 	ResultOf(loginop.Op, *wire.UnownedResp) loginop.Result
 
 	FindEnded(context.Context, loginop.Sender, []loginop.Watched) []int

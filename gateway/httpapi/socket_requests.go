@@ -18,10 +18,9 @@ import (
 // socketRequest is a record that a back end has sent.
 type socketRequest struct {
 	request
-	id        uint32
-	timeoutMS uint16
-	verb      string
-	target    string // the path and the query string
+	id     uint32
+	verb   string
+	target string // the path and the query string
 	// traceparent and contentType are headers, like request.key.
 	traceparent, contentType string
 	body                     []byte
@@ -30,7 +29,8 @@ type socketRequest struct {
 
 // parseRecord reports whether a socket carries the request. The result shares the record's body.
 func parseRecord(r record.Record) (q *socketRequest, ok bool) {
-	q = &socketRequest{id: r.ID, timeoutMS: r.Number, body: r.Body}
+	q = &socketRequest{id: r.ID, body: r.Body}
+	q.timeout = min(time.Duration(r.Number)*time.Millisecond, timeoutMax)
 	line, lines, _ := strings.Cut(string(r.Head), "\n")
 	q.verb, q.target, _ = strings.Cut(line, " ")
 	for line := range strings.SplitSeq(lines, "\n") {
@@ -59,8 +59,8 @@ func (q *request) isQuick() bool {
 	return strings.HasPrefix(q.route.path, "/keys") || q.route.label == labelClose
 }
 
-// serveMessage answers the reads that need no waiting, and gives each other request a goroutine. So no request waits for
-// another's commit. It reports false if the socket must close.
+// serveMessage answers the reads that need no waiting, and starts goroutines for all other requests. So no request
+// waits for a commit that it does not share. It reports false if the socket must close.
 func (s *socket) serveMessage(records []record.Record) bool {
 	defer s.awaitSpace()
 	if !s.begin() {
@@ -71,7 +71,7 @@ func (s *socket) serveMessage(records []record.Record) bool {
 	}
 	defer s.finish()
 	defer s.flush()
-	reads, isRevoked := s.beginReads()
+	shortcut, isRevoked := s.beginShortcut()
 	if isRevoked {
 		return false
 	}
@@ -82,11 +82,11 @@ func (s *socket) serveMessage(records []record.Record) bool {
 		switch {
 		case !ok:
 			s.queue(useHTTP(r.ID))
-		case !reads.take(q):
+		case !shortcut.take(q):
 			s.start(q)
 		}
 	}
-	reads.relay()
+	shortcut.finish()
 	return true
 }
 
@@ -103,7 +103,8 @@ func (s *socket) serve(q *socketRequest) record.Record {
 	if err != nil {
 		return useHTTP(q.id)
 	}
-	h := http.Header{"Authorization": s.bearer, "Baton-Timeout-Ms": {strconv.Itoa(max(int(q.timeoutMS), 1))}}
+	leftMS := max(q.timeout.Milliseconds()-time.Since(q.arrived).Milliseconds(), 1)
+	h := http.Header{"Authorization": s.bearer, "Baton-Timeout-Ms": {strconv.FormatInt(leftMS, 10)}}
 	for name, value := range map[string]string{"Idempotency-Key": q.key, "Traceparent": q.traceparent, "Content-Type": q.contentType} {
 		if value != "" {
 			h[name] = []string{value}
@@ -119,6 +120,10 @@ func (s *socket) serve(q *socketRequest) record.Record {
 	}
 	w := &recordWriter{header: http.Header{}}
 	s.api.ServeHTTP(w, r.WithContext(s.ctx))
+	return s.recordOf(q, w)
+}
+
+func (s *socket) recordOf(q *socketRequest, w *recordWriter) record.Record {
 	return record.Record{ID: q.id, Number: uint16(w.status), Head: s.headOf(q, w.header), Body: w.body}
 }
 

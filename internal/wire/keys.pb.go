@@ -562,6 +562,102 @@ func (x *UnownedReadsResp) GetAnswers() []*UnownedResp {
 	return nil
 }
 
+// LoginSavesReq asks the leader to commit saves of one caller in one proposal.
+type LoginSavesReq struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Caller        *ExternalCaller        `protobuf:"bytes,1,opt,name=caller,proto3" json:"caller,omitempty"`
+	Saves         []*Command             `protobuf:"bytes,2,rep,name=saves,proto3" json:"saves,omitempty"` // each is a SaveLogin
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LoginSavesReq) Reset() {
+	*x = LoginSavesReq{}
+	mi := &file_wire_keys_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LoginSavesReq) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LoginSavesReq) ProtoMessage() {}
+
+func (x *LoginSavesReq) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_keys_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *LoginSavesReq) GetCaller() *ExternalCaller {
+	if x != nil {
+		return x.Caller
+	}
+	return nil
+}
+
+func (x *LoginSavesReq) GetSaves() []*Command {
+	if x != nil {
+		return x.Saves
+	}
+	return nil
+}
+
+type LoginSavesResp struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// replies has one element for each save, as in UnownedResp. After RETRY or OTHER_CELL, the save must be sent by itself.
+	Replies       []*Reply `protobuf:"bytes,1,rep,name=replies,proto3" json:"replies,omitempty"`
+	Node          string   `protobuf:"bytes,2,opt,name=node,proto3" json:"node,omitempty"` // the id of the responding node
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LoginSavesResp) Reset() {
+	*x = LoginSavesResp{}
+	mi := &file_wire_keys_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LoginSavesResp) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LoginSavesResp) ProtoMessage() {}
+
+func (x *LoginSavesResp) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_keys_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *LoginSavesResp) GetReplies() []*Reply {
+	if x != nil {
+		return x.Replies
+	}
+	return nil
+}
+
+func (x *LoginSavesResp) GetNode() string {
+	if x != nil {
+		return x.Node
+	}
+	return ""
+}
+
 var File_wire_keys_proto protoreflect.FileDescriptor
 
 const file_wire_keys_proto_rawDesc = "" +
@@ -622,9 +718,15 @@ const file_wire_keys_proto_rawDesc = "" +
 	"\x0fUnownedReadsReq\x12/\n" +
 	"\x05reads\x18\x01 \x03(\v2\x19.baton.wire.v1.UnownedReqR\x05reads\"H\n" +
 	"\x10UnownedReadsResp\x124\n" +
-	"\aanswers\x18\x01 \x03(\v2\x1a.baton.wire.v1.UnownedRespR\aanswersB.Z,github.com/baton-cluster/baton/internal/wireb\x06proto3"
+	"\aanswers\x18\x01 \x03(\v2\x1a.baton.wire.v1.UnownedRespR\aanswers\"t\n" +
+	"\rLoginSavesReq\x125\n" +
+	"\x06caller\x18\x01 \x01(\v2\x1d.baton.wire.v1.ExternalCallerR\x06caller\x12,\n" +
+	"\x05saves\x18\x02 \x03(\v2\x16.baton.wire.v1.CommandR\x05saves\"T\n" +
+	"\x0eLoginSavesResp\x12.\n" +
+	"\areplies\x18\x01 \x03(\v2\x14.baton.wire.v1.ReplyR\areplies\x12\x12\n" +
+	"\x04node\x18\x02 \x01(\tR\x04nodeB.Z,github.com/baton-cluster/baton/internal/wireb\x06proto3"
 
-var file_wire_keys_proto_msgTypes = make([]protoimpl.MessageInfo, 8)
+var file_wire_keys_proto_msgTypes = make([]protoimpl.MessageInfo, 10)
 var file_wire_keys_proto_goTypes = []any{
 	(*KeysUpdate)(nil),        // 0: baton.wire.v1.KeysUpdate
 	(*KeysContents)(nil),      // 1: baton.wire.v1.KeysContents
@@ -634,31 +736,37 @@ var file_wire_keys_proto_goTypes = []any{
 	(*UnownedResp)(nil),       // 5: baton.wire.v1.UnownedResp
 	(*UnownedReadsReq)(nil),   // 6: baton.wire.v1.UnownedReadsReq
 	(*UnownedReadsResp)(nil),  // 7: baton.wire.v1.UnownedReadsResp
-	(*Change)(nil),            // 8: baton.wire.v1.Change
-	(*SessionAttributes)(nil), // 9: baton.wire.v1.SessionAttributes
-	(*NodeCall)(nil),          // 10: baton.wire.v1.NodeCall
-	(*Command)(nil),           // 11: baton.wire.v1.Command
-	(*LoginValue)(nil),        // 12: baton.wire.v1.LoginValue
-	(*Reply)(nil),             // 13: baton.wire.v1.Reply
+	(*LoginSavesReq)(nil),     // 8: baton.wire.v1.LoginSavesReq
+	(*LoginSavesResp)(nil),    // 9: baton.wire.v1.LoginSavesResp
+	(*Change)(nil),            // 10: baton.wire.v1.Change
+	(*SessionAttributes)(nil), // 11: baton.wire.v1.SessionAttributes
+	(*NodeCall)(nil),          // 12: baton.wire.v1.NodeCall
+	(*Command)(nil),           // 13: baton.wire.v1.Command
+	(*LoginValue)(nil),        // 14: baton.wire.v1.LoginValue
+	(*Reply)(nil),             // 15: baton.wire.v1.Reply
+	(*ExternalCaller)(nil),    // 16: baton.wire.v1.ExternalCaller
 }
 var file_wire_keys_proto_depIdxs = []int32{
-	8,  // 0: baton.wire.v1.KeysUpdate.changes:type_name -> baton.wire.v1.Change
-	8,  // 1: baton.wire.v1.KeysContents.keys:type_name -> baton.wire.v1.Change
-	9,  // 2: baton.wire.v1.KeysContents.attributes:type_name -> baton.wire.v1.SessionAttributes
-	10, // 3: baton.wire.v1.UnownedReq.call:type_name -> baton.wire.v1.NodeCall
+	10, // 0: baton.wire.v1.KeysUpdate.changes:type_name -> baton.wire.v1.Change
+	10, // 1: baton.wire.v1.KeysContents.keys:type_name -> baton.wire.v1.Change
+	11, // 2: baton.wire.v1.KeysContents.attributes:type_name -> baton.wire.v1.SessionAttributes
+	12, // 3: baton.wire.v1.UnownedReq.call:type_name -> baton.wire.v1.NodeCall
 	3,  // 4: baton.wire.v1.UnownedReq.login:type_name -> baton.wire.v1.LoginOp
-	11, // 5: baton.wire.v1.LoginOp.change:type_name -> baton.wire.v1.Command
-	12, // 6: baton.wire.v1.StoredLogin.value:type_name -> baton.wire.v1.LoginValue
-	8,  // 7: baton.wire.v1.StoredLogin.fields:type_name -> baton.wire.v1.Change
-	13, // 8: baton.wire.v1.UnownedResp.reply:type_name -> baton.wire.v1.Reply
+	13, // 5: baton.wire.v1.LoginOp.change:type_name -> baton.wire.v1.Command
+	14, // 6: baton.wire.v1.StoredLogin.value:type_name -> baton.wire.v1.LoginValue
+	10, // 7: baton.wire.v1.StoredLogin.fields:type_name -> baton.wire.v1.Change
+	15, // 8: baton.wire.v1.UnownedResp.reply:type_name -> baton.wire.v1.Reply
 	4,  // 9: baton.wire.v1.UnownedResp.login:type_name -> baton.wire.v1.StoredLogin
 	2,  // 10: baton.wire.v1.UnownedReadsReq.reads:type_name -> baton.wire.v1.UnownedReq
 	5,  // 11: baton.wire.v1.UnownedReadsResp.answers:type_name -> baton.wire.v1.UnownedResp
-	12, // [12:12] is the sub-list for method output_type
-	12, // [12:12] is the sub-list for method input_type
-	12, // [12:12] is the sub-list for extension type_name
-	12, // [12:12] is the sub-list for extension extendee
-	0,  // [0:12] is the sub-list for field type_name
+	16, // 12: baton.wire.v1.LoginSavesReq.caller:type_name -> baton.wire.v1.ExternalCaller
+	13, // 13: baton.wire.v1.LoginSavesReq.saves:type_name -> baton.wire.v1.Command
+	15, // 14: baton.wire.v1.LoginSavesResp.replies:type_name -> baton.wire.v1.Reply
+	15, // [15:15] is the sub-list for method output_type
+	15, // [15:15] is the sub-list for method input_type
+	15, // [15:15] is the sub-list for extension type_name
+	15, // [15:15] is the sub-list for extension extendee
+	0,  // [0:15] is the sub-list for field type_name
 }
 
 func init() { file_wire_keys_proto_init() }
@@ -675,7 +783,7 @@ func file_wire_keys_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_wire_keys_proto_rawDesc), len(file_wire_keys_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   8,
+			NumMessages:   10,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

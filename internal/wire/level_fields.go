@@ -13,7 +13,9 @@ import (
 // that an older node must not get. That is true of all that a command can hold, and of the options in calls between
 // nodes. A new command declares its level in package store instead. The keys look like "baton.wire.v1.Write.listing"
 // and "baton.wire.v1.TIMER_KIND_STREAM".
-var fieldLevels = map[protoreflect.FullName]uint32{}
+var fieldLevels = map[protoreflect.FullName]uint32{
+	"baton.wire.v1.LoginSavesReq.saves": 7,
+}
 
 // The values that level 6 knows, in the fields whose type does not list them. Any other value needs FeatureLevel, so a
 // new one is withheld although nobody has declared it. Extend these lists only when no peer of level 6 is supported.

@@ -51,6 +51,7 @@ type httpCounts struct {
 	AsleepReads  int `json:"asleep_reads"` // of package sleepers
 	AwakeReads   int `json:"awake_reads"`
 	LoginLoads   int `json:"login_loads"`
+	GroupedSaves int `json:"grouped_saves"`
 	EndedLogins  int `json:"ended_logins"`
 	Settled      int `json:"settled"` // ids that went through a task and an alarm
 	Events       int `json:"events"`

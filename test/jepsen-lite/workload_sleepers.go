@@ -38,11 +38,13 @@ func (h *httpLoad) runSleepers(ctx context.Context) {
 		slots.Go(func() { l.Run(ctx, strconv.Itoa(slot), rand.New(rand.NewPCG(h.seed, uint64(5<<20+slot)))) })
 		slots.Go(func() { l.RunLogins(ctx, strconv.Itoa(slot), rand.New(rand.NewPCG(h.seed, uint64(6<<20+slot)))) })
 	}
+	slots.Go(func() { l.RunTogether(ctx, rand.New(rand.NewPCG(h.seed, 7<<20))) })
 	slots.Wait()
 	h.count(func(c *httpCounts) {
 		c.AsleepReads += int(l.Asleep.Load())
 		c.AwakeReads += int(l.Awake.Load())
 		c.LoginLoads += int(l.Loads.Load())
+		c.GroupedSaves += int(l.SavesTogether.Load())
 		c.EndedLogins += int(l.EndedLogins.Load())
 		c.LateCopies += int(l.LateCopies.Load())
 	})

@@ -263,6 +263,21 @@ var sessionMutants = []Mutant{
 		},
 	},
 	{
+		Name:      "refusal-for-the-wrong-save",
+		Invariant: "P8",
+		Fault:     "a save gets the outcome of another save of its message",
+		Package:   "test/sim",
+		Test:      "TestSavesTogetherOutliveCrashes",
+		Complaint: `one of several saves has the outcome`,
+		Edits: []Edit{
+			{
+				"server/internal/logins/leader_change.go",
+				"committed[0], committed[1:]",
+				"committed[len(committed)-1], committed[:len(committed)-1]",
+			},
+		},
+	},
+	{
 		Name:      "save-ignores-verifier",
 		Invariant: "G1",
 		Fault:     "a former cookie changes a login",

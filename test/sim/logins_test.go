@@ -185,3 +185,21 @@ func TestEvictedLoginGetsNoAnswer(t *testing.T) {
 		}
 	})
 }
+
+// P3: saves share their proposals while leaders crash, and each keeps its own outcome.
+func TestSavesTogetherOutliveCrashes(t *testing.T) {
+	sceneOf(t, lightLAN, func(s *stage) {
+		l := s.loadSleepers(s.admin, s.machines, 0)
+		for range 3 {
+			before := l.SavesTogether.Load()
+			time.Sleep(8 * time.Second)
+			if l.SavesTogether.Load() == before {
+				s.violation("no save has succeeded")
+			}
+			leader := s.leader()
+			leader.stop(true)
+			time.Sleep(2 * time.Second)
+			leader.boot()
+		}
+	})
+}

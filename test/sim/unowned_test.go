@@ -102,11 +102,13 @@ func (w *world) loadSleepers(a *admin.Client, machines []*machine, writers int) 
 		l.Crowded = append(l.Crowded, crowded.dial(m))
 	}
 	var running sync.WaitGroup
-	running.Add(2*writers + 1)
-	c.run(func(rng *rand.Rand) {
-		defer running.Done()
-		l.RunCrowd(c.ctx, rng)
-	})
+	running.Add(2*writers + 2)
+	for _, run := range []func(context.Context, *rand.Rand){l.RunCrowd, l.RunTogether} {
+		c.run(func(rng *rand.Rand) {
+			defer running.Done()
+			run(c.ctx, rng)
+		})
+	}
 	for i := range writers {
 		for _, run := range []func(context.Context, string, *rand.Rand){l.Run, l.RunLogins} {
 			c.run(func(rng *rand.Rand) {

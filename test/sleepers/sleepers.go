@@ -1,5 +1,6 @@
 // Package sleepers is a workload for the simulation and for jepsen-lite: a back end that uses the keys of sessions which
-// sleep, wake, end and are opened again, and that rotates the cookies of logins beside requests that end them all.
+// sleep, wake, end and are opened again, and that rotates the cookies of logins beside requests that end them all, and
+// in groups that share a proposal.
 //
 // Each id has one writer, so its states form a sequence. The writer also sends requests again that have had their answers,
 // as a stalled link would, and those must change nothing (R5). Readers at all nodes must each get a state that is no older
@@ -69,14 +70,14 @@ type Load struct {
 
 	// Asleep and Awake count the successful reads.
 	Asleep, Awake, LateCopies atomic.Int64
-	// Loads and Saves count the successful operations on logins.
-	Loads, Saves, EndedLogins atomic.Int64
+	// These count the successful operations on logins.
+	Loads, Saves, SavesTogether, EndedLogins atomic.Int64
 }
 
 func (l *Load) String() string {
 	return fmt.Sprintf(
-		"sleepers: %d reads asleep, %d awake, %d late copies; logins: %d loads, %d saves, %d ended",
-		l.Asleep.Load(), l.Awake.Load(), l.LateCopies.Load(), l.Loads.Load(), l.Saves.Load(), l.EndedLogins.Load(),
+		"sleepers: %d reads asleep, %d awake, %d late copies; logins: %d loads, %d saves, %d in groups, %d ended",
+		l.Asleep.Load(), l.Awake.Load(), l.LateCopies.Load(), l.Loads.Load(), l.Saves.Load(), l.SavesTogether.Load(), l.EndedLogins.Load(),
 	)
 }
 

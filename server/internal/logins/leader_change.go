@@ -16,37 +16,84 @@ import (
 // anonymous logins wait for such saves.
 const shortRoom = 0.875
 
-func (s *Service) change(ctx context.Context, req *wire.UnownedReq) (*wire.UnownedResp, error) {
-	caller, change := req.GetCall().GetCaller(), req.GetLogin().GetChange()
-	save := change.GetSaveLogin()
-	err := s.cfg.Worker.CheckAPIToken(caller.GetTokenHash())
-	if err == nil && save != nil && !save.IsLogout() {
-		err = s.cfg.Worker.AdmitWrite(req.GetSession(), caller.Key())
+// change serves one change. A save may evict anonymous logins if the room of the caller's token is short, or if it does not fit
+// otherwise.
+func (s *Service) change(ctx context.Context, caller *wire.ExternalCaller, change *wire.Command) (*wire.UnownedResp, error) {
+	changes, isShort := []*wire.Command{change}, s.roomUsed(caller.GetCredential()) >= shortRoom
+	results, err := s.commit(ctx, caller, changes, isShort)
+	if err == nil && !isShort && s.needsEviction(caller, change, results[0]) {
+		results, err = s.commit(ctx, caller, changes, true)
 	}
-	if err != nil {
-		return &wire.UnownedResp{Reply: handler.ErrorReply(err)}, nil
-	}
-	s.cfg.Answers.Drop(req.GetSession())
-	if save != nil && save.GetImported() == nil { // an import evicts nothing
-		return s.commitSave(ctx, save, caller.GetCredential())
-	}
-	return s.commit(ctx, change)
+	return respondTo(results, err)
 }
 
-// commitSave lets a save evict anonymous logins if the room of the caller's token is short, or if the save does not fit otherwise.
-func (s *Service) commitSave(ctx context.Context, save *wire.SaveLogin, token string) (*wire.UnownedResp, error) {
-	used := s.roomUsed(token)
-	if used < shortRoom {
-		resp, err := s.commit(ctx, &wire.Command{Kind: &wire.Command_SaveLogin{SaveLogin: save}})
-		code := resp.GetReply().GetCode()
-		lacksRoom := code == wire.Code_QUOTA_EXCEEDED || code == wire.Code_BUDGET_EXCEEDED
-		if !lacksRoom || s.roomUsed(token) == 0 {
-			return resp, err
+// SaveAsLeader is ServeAsLeader for several saves, which share one proposal and nothing else. A save that needs a second
+// proposal gets RETRY, so that the others need not wait for it.
+func (s *Service) SaveAsLeader(ctx context.Context, req *wire.LoginSavesReq) (*wire.LoginSavesResp, error) {
+	caller, saves := req.GetCaller(), req.GetSaves()
+	isShort := s.roomUsed(caller.GetCredential()) >= shortRoom
+	results, err := s.commit(ctx, caller, saves, isShort)
+	if err != nil {
+		return nil, err
+	}
+	resp := &wire.LoginSavesResp{Replies: make([]*wire.Reply, len(results)), Node: s.cfg.NodeID}
+	for i, res := range results {
+		if !isShort && s.needsEviction(caller, saves[i], res) {
+			res = &wire.Result{Code: wire.Code_RETRY}
+		}
+		if resp.Replies[i] = replyOf(res); isAnswer(resp.Replies[i]) {
+			s.cfg.Worker.CountUnowned()
 		}
 	}
-	save = proto.CloneOf(save)
-	save.MayEvict = true
-	return s.commit(ctx, &wire.Command{Kind: &wire.Command_SaveLogin{SaveLogin: save}})
+	return resp, nil
+}
+
+// commit proposes those changes that it admits, and returns a result for each change. A refusal by the leader itself is the reply
+// of a result that has no code.
+func (s *Service) commit(ctx context.Context, caller *wire.ExternalCaller, changes []*wire.Command, mayEvict bool) ([]*wire.Result, error) {
+	results, admitted := make([]*wire.Result, len(changes)), make([]*wire.Command, 0, len(changes))
+	tokenErr := s.cfg.Worker.CheckAPIToken(caller.GetTokenHash())
+	for i, change := range changes {
+		err := tokenErr
+		if save := change.GetSaveLogin(); err == nil && save != nil && !save.IsLogout() {
+			err = s.cfg.Worker.AdmitWrite(save.GetSession(), caller.Key())
+		}
+		if err != nil {
+			results[i] = &wire.Result{Reply: handler.ErrorReply(err)}
+			continue
+		}
+		s.cfg.Answers.Drop(change.Session())
+		if mayEvict && canEvict(change) {
+			change = proto.CloneOf(change) // an earlier attempt may still wait for the log
+			change.GetSaveLogin().MayEvict = true
+		}
+		admitted = append(admitted, change)
+	}
+	if len(admitted) == 0 {
+		return results, nil
+	}
+	committed, err := s.cfg.Worker.Propose(ctx, admitted...)
+	if err != nil {
+		return nil, err
+	}
+	for i := range results {
+		if results[i] == nil {
+			results[i], committed = committed[0], committed[1:]
+		}
+	}
+	return results, nil
+}
+
+// canEvict reports whether a change is a save. An import evicts nothing.
+func canEvict(change *wire.Command) bool {
+	save := change.GetSaveLogin()
+	return save != nil && save.GetImported() == nil
+}
+
+// needsEviction reports whether a change has found no room, which anonymous logins might give it.
+func (s *Service) needsEviction(caller *wire.ExternalCaller, change *wire.Command, res *wire.Result) bool {
+	lacksRoom := res.GetCode() == wire.Code_QUOTA_EXCEEDED || res.GetCode() == wire.Code_BUDGET_EXCEEDED
+	return lacksRoom && canEvict(change) && s.roomUsed(caller.GetCredential()) > 0
 }
 
 func (s *Service) roomUsed(token string) (part float64) {
@@ -54,20 +101,21 @@ func (s *Service) roomUsed(token string) (part float64) {
 	return part
 }
 
-func (s *Service) commit(ctx context.Context, cmd *wire.Command) (*wire.UnownedResp, error) {
-	results, err := s.cfg.Worker.Propose(ctx, cmd)
+func replyOf(res *wire.Result) *wire.Reply {
+	if code := res.GetCode(); code != wire.Code_OK {
+		return &wire.Reply{Code: code, Message: handler.RefusalMessage(code)}
+	}
+	return res.GetReply()
+}
+
+// respondTo returns the response to a request that had one command, given the outcome of its proposal.
+func respondTo(results []*wire.Result, err error) (*wire.UnownedResp, error) {
 	if err != nil {
 		return nil, err
 	}
-	switch res := results[0]; res.GetCode() {
-	case wire.Code_OK:
-		return &wire.UnownedResp{Reply: res.GetReply()}, nil
-	case wire.Code_RETRY:
-		return nil, wire.Errorf(res.GetCode(), "%s", handler.RefusalMessage(res.GetCode()))
-	default:
-		return &wire.UnownedResp{
-			Reply: &wire.Reply{Code: res.GetCode(), Message: handler.RefusalMessage(res.GetCode())},
-			Cell:  res.GetCell(),
-		}, nil
+	reply := replyOf(results[0])
+	if reply.GetCode() == wire.Code_RETRY {
+		return nil, wire.Errorf(wire.Code_RETRY, "%s", reply.GetMessage())
 	}
+	return &wire.UnownedResp{Reply: reply, Cell: results[0].GetCell()}, nil
 }

@@ -222,5 +222,5 @@ func (s *Service) tryRead(ctx context.Context, req *wire.UnownedReq) (*wire.Unow
 		return nil, err
 	}
 	prolong := &wire.ProlongLogin{Session: id, Verifier: op.GetVerifier()}
-	return s.commit(ctx, &wire.Command{Kind: &wire.Command_ProlongLogin{ProlongLogin: prolong}})
+	return respondTo(s.cfg.Worker.Propose(ctx, &wire.Command{Kind: &wire.Command_ProlongLogin{ProlongLogin: prolong}}))
 }

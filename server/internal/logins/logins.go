@@ -47,6 +47,8 @@ type Config struct {
 	Leased  LeasedReads
 	// SendToLeader is that of nodecall.Caller. It ends at ServeAsLeader.
 	SendToLeader func(context.Context, *wire.UnownedReq) (*wire.UnownedResp, error)
+	// SendSaves makes one attempt to reach SaveAsLeader at the leader of a cell. It sends nothing to a leader of level 6.
+	SendSaves func(ctx context.Context, cell uint32, _ *wire.LoginSavesReq) (*wire.LoginSavesResp, error)
 
 	// The remaining fields serve the leader.
 	Worker  Worker
@@ -69,8 +71,8 @@ func New(cfg Config) *Service { return &Service{cfg} }
 // in the response is not recorded under the request's idempotency key. After an error a change may still take effect, and may be
 // repeated under the same key.
 func (s *Service) ServeAsLeader(ctx context.Context, req *wire.UnownedReq) (resp *wire.UnownedResp, err error) {
-	if req.GetLogin().GetChange() != nil {
-		resp, err = s.change(ctx, req)
+	if change := req.GetLogin().GetChange(); change != nil {
+		resp, err = s.change(ctx, req.GetCall().GetCaller(), change)
 	} else if resp = s.readUnderLease(req); resp == nil {
 		resp, err = s.read(ctx, req)
 	}
@@ -87,7 +89,7 @@ func (s *Service) ReadAsLeader(req *wire.UnownedReq) *wire.UnownedResp {
 
 // sign counts a request that has been served, and names this node in its response, which may be nil.
 func (s *Service) sign(resp *wire.UnownedResp) *wire.UnownedResp {
-	if resp != nil && resp.GetReply().GetCode() != wire.Code_OTHER_CELL {
+	if isAnswer(resp.GetReply()) {
 		s.cfg.Worker.CountUnowned()
 		resp.Node = s.cfg.NodeID
 	}

@@ -15,16 +15,47 @@ func (s *Service) Serve(ctx context.Context, op loginop.Op) (loginop.Result, err
 	return s.ResultOf(op, resp), err
 }
 
+// SaveTogether makes one attempt to commit saves of one sender and one cell in one proposal, and returns a result for each. A save
+// whose result is zero may still take effect, and must be passed to Serve under the same idempotency key (P3).
+func (s *Service) SaveTogether(ctx context.Context, saves []loginop.Op) []loginop.Result {
+	req := &wire.LoginSavesReq{Caller: saves[0].Req.GetCall().GetCaller(), Saves: make([]*wire.Command, len(saves))}
+	for i, op := range saves {
+		req.Saves[i] = op.Req.GetLogin().GetChange()
+	}
+	var resp *wire.LoginSavesResp
+	err := s.cfg.Cells.Follow(saves[0].Req.GetSession(), func(cell uint32) (_ uint32, _ bool, err error) {
+		resp, err = s.cfg.SendSaves(ctx, cell, req)
+		return 0, false, err
+	})
+	results := make([]loginop.Result, len(saves))
+	if err == nil && len(resp.GetReplies()) == len(saves) {
+		for i, reply := range resp.GetReplies() {
+			results[i] = resultOf(saves[i], reply, resp.GetNode())
+		}
+	}
+	return results
+}
+
 // ResultOf returns the result in the leader's response, which may be nil or empty.
 func (*Service) ResultOf(op loginop.Op, resp *wire.UnownedResp) loginop.Result {
-	reply := resp.GetReply()
-	if reply == nil || reply.GetCode() == wire.Code_OTHER_CELL {
+	res := resultOf(op, resp.GetReply(), resp.GetNode())
+	res.Login, res.ProlongInUS = resp.GetLogin(), resp.GetProlongInUs()
+	return res
+}
+
+// isAnswer reports whether a reply ends its request. It may be nil.
+func isAnswer(reply *wire.Reply) bool {
+	return reply != nil && reply.GetCode() != wire.Code_OTHER_CELL && reply.GetCode() != wire.Code_RETRY
+}
+
+func resultOf(op loginop.Op, reply *wire.Reply, leader string) loginop.Result {
+	if !isAnswer(reply) {
 		return loginop.Result{}
 	}
-	res, save := loginop.Result{Leader: resp.GetNode()}, op.Req.GetLogin().GetChange().GetSaveLogin()
+	res, save := loginop.Result{Leader: leader}, op.Req.GetLogin().GetChange().GetSaveLogin()
 	switch code := reply.GetCode(); {
 	case code == wire.Code_OK:
-		res.Outcome, res.Login, res.ProlongInUS = loginop.Done, resp.GetLogin(), resp.GetProlongInUs()
+		res.Outcome = loginop.Done
 		_, res.Handle, _ = api.CutLoginID(op.Req.GetSession())
 	case code == wire.LoginEnded:
 		res.Outcome = loginop.Ended
