@@ -58,7 +58,7 @@ func (db *DB) awaitSpaceFor(l *layer) error {
 }
 
 // compactionFS counts the bytes that pebble's compactions write, and fails a compaction before it fills the disk.
-// Pebble then deletes the compaction's output.
+// Pebble then deletes the compaction's output. It also gives new tables and files of values a buffer.
 type compactionFS struct {
 	vfs.FS
 	db *DB
@@ -68,6 +68,9 @@ func (fs compactionFS) Unwrap() vfs.FS { return fs.FS }
 
 func (fs compactionFS) Create(path string, category vfs.DiskWriteCategory) (vfs.File, error) {
 	f, err := fs.FS.Create(path, category)
+	if err == nil && (File{Name: path}).isImmutable() {
+		f = &bufferedFile{File: f, db: fs.db}
+	}
 	if err == nil && (category == "pebble-compaction" || category == "pebble-blob-file-rewrite") {
 		f = compactionFile{f, fs.db}
 	}
