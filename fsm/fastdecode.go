@@ -11,8 +11,8 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// Every node decodes every entry, and most commands are plain Writes of clients and nodes. This file
-// decodes them by hand, with half the allocations of protobuf, and without a pass for the schema. A command
+// Every node decodes every entry, and most commands are plain Writes of clients and nodes, or saves of logins. The files
+// fastdecode*.go decode them by hand, with half the allocations of protobuf, and without a pass for the schema. A command
 // with any other field falls back to both, so a new field needs no change here. FuzzUnmarshalEntry compares the two ways.
 
 // decodedWrite holds a Write with up to one change in one allocation.
@@ -38,8 +38,9 @@ type decodedNode struct {
 }
 
 const (
-	commandsField = 3  // of an Entry
-	writeField    = 10 // of a Command
+	commandsField  = 3   // of an Entry
+	writeField     = 10  // of a Command
+	saveLoginField = 700 // of a Command
 )
 
 // unmarshalEntry has the same result as unmarshalValid.
@@ -81,6 +82,9 @@ func scanEntry(b []byte) (*wire.Entry, bool) {
 			return false
 		}
 		c := decodePlainWrite(v)
+		if c == nil {
+			c = decodePlainSave(v)
+		}
 		if c == nil {
 			c = new(wire.Command)
 			if unmarshalValid(v, entrySchema.fields[commandsField].child, c) != nil {
@@ -208,17 +212,18 @@ func decodeOwner(b []byte, o *wire.Owner) bool {
 		o.Incarnation = v
 		return num == 2
 	}, func(num protowire.Number, v []byte) bool {
-		o.Worker = workerID(v)
+		o.Worker = commonName(v)
 		return num == 1 && utf8.Valid(v)
 	})
 }
 
-// workerIDs holds recent ids of workers by their hash. Each Write names one or two of the few that there are.
-var workerIDs [256]atomic.Pointer[string]
+// commonNames holds recent ids of workers and names of API tokens by their hash. Each command names one or two of the few that
+// there are.
+var commonNames [256]atomic.Pointer[string]
 
-// workerID returns string(b), usually without an allocation.
-func workerID(b []byte) string {
-	slot := &workerIDs[xxhash.Sum64(b)%uint64(len(workerIDs))]
+// commonName returns string(b), usually without an allocation.
+func commonName(b []byte) string {
+	slot := &commonNames[xxhash.Sum64(b)%uint64(len(commonNames))]
 	if id := slot.Load(); id != nil && *id == string(b) {
 		return *id
 	}

@@ -38,9 +38,27 @@ func TestPlainWriteIsDecodedByHand(t *testing.T) {
 	}
 }
 
+func plainSave() *wire.Command {
+	return &wire.Command{Kind: &wire.Command_SaveLogin{SaveLogin: &wire.SaveLogin{
+		Session: "s", Record: &wire.KeyedCall{KeyHigh: 1, KeyLow: 2, Share: 3, Digest: 4}, Verifier: []byte("old"), NewVerifier: []byte("new"),
+		LoadedUser: "ada", User: "bob", Value: &wire.LoginValue{Data: []byte("data"), TtlUs: 5, DeadlineUs: 6}, Token: "t",
+		Fields: []*wire.Change{{Key: "a", Value: []byte("v")}, {Key: "b", Delete: true}}, ExactTtl: true, MayEvict: true,
+	}}}
+}
+
+func TestPlainSaveIsDecodedByHand(t *testing.T) {
+	want := plainSave()
+	b, err := proto.Marshal(want)
+	got := decodePlainSave(b)
+	clear(b)
+	if err != nil || !proto.Equal(got, want) {
+		t.Errorf("got %v, %v; want %v", got, err, want)
+	}
+}
+
 func FuzzUnmarshalEntry(f *testing.F) {
 	f.Add(encode(f, plainWrite(), &wire.Command{Kind: &wire.Command_Tick{Tick: &wire.Tick{}}})[1:])
-	f.Add(encode(f, plainWrite(), plainNodeWrite())[1:])
+	f.Add(encode(f, plainWrite(), plainNodeWrite(), plainSave())[1:])
 	nest := func(b []byte, path ...protowire.Number) []byte {
 		for _, field := range path {
 			b = protowire.AppendBytes(protowire.AppendTag(nil, field, protowire.BytesType), b)
@@ -48,7 +66,10 @@ func FuzzUnmarshalEntry(f *testing.F) {
 		return b
 	}
 	// One field at a time in an entry, a command, a Write, and its owner, client, node, record, change and reply.
-	for _, path := range [][]protowire.Number{{}, {3}, {10, 3}, {3, 10, 3}, {4, 10, 3}, {5, 10, 3}, {4, 5, 10, 3}, {8, 10, 3}, {10, 10, 3}} {
+	paths := [][]protowire.Number{{}, {3}, {10, 3}, {3, 10, 3}, {4, 10, 3}, {5, 10, 3}, {4, 5, 10, 3}, {8, 10, 3}, {10, 10, 3}}
+	// Likewise in a SaveLogin, and its record, value and field.
+	paths = append(paths, [][]protowire.Number{{700, 3}, {2, 700, 3}, {7, 700, 3}, {8, 700, 3}}...)
+	for _, path := range paths {
 		for field := protowire.Number(1); field <= 18; field++ {
 			f.Add(nest(append(protowire.AppendTag(nil, field, protowire.VarintType), 1), path...))
 			f.Add(nest(nest([]byte("text"), field), path...))
