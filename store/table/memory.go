@@ -158,7 +158,11 @@ func (m *Memory) Keep(s *Slot, part, spare []byte) []byte { return m.detach(s.bl
 // the memory of the value, which the caller must write before any other use of the engine.
 func (m *Memory) Fill(s *Slot, key []byte, size int) (value []byte) {
 	b, from, to := s.block, s.from, s.to
-	if entries := b.entries(); from == len(entries) && from > blockBytesMax { // do not copy a large neighbour
+	switch entries := b.entries(); {
+	case from < len(entries):
+	case size > blockBytesMax: // with this bound, no lower key can enter the block and cause a copy of the value
+		b, from, to = blockAt(key), 0, 0
+	case from > blockBytesMax: // do not copy a large neighbour
 		last, _, _ := cutEntry(entries)
 		b, from, to = blockAt(boundBetween(last, key)), 0, 0
 	}
