@@ -87,7 +87,9 @@ type slowApplyDisk struct{ raftlog.WALDisk }
 func (slowApplyDisk) LogLimits() group.LogLimits { return group.LogLimits{} }
 
 func (slowApplyDisk) TuneDatabase(c *database.Config) {
-	c.Clock = tickingClock{steps: new(atomic.Int64)}
+	clock := tickingClock{steps: new(atomic.Int64)}
+	c.Clock = clock
+	c.ThreadUsage = func() env.ThreadUsage { return env.ThreadUsage{Processor: clock.Now()} }
 }
 
 // writeMuch writes a large value, and returns its size.

@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"runtime"
 	"sync"
 	"time"
 )
@@ -13,7 +14,7 @@ const entryCost = 256
 type Backlog struct {
 	Entries uint64
 	Bytes   uint64 // size of the entries, plus entryCost for each
-	// Work is how long the entries took to apply. A small entry may take long, as one that changes a large set does.
+	// Work is how long the entries took to apply; see FSM.measureWork. A small entry may take long, as one that changes a large set does.
 	Work time.Duration
 	// Snapshot is the size of that snapshot's checkpoint in bytes, 0 without one.
 	Snapshot uint64
@@ -58,6 +59,21 @@ func (b *backlog) sinceSnapshot() Backlog {
 		Entries: b.applied.Entries - b.covered.Entries, Bytes: b.applied.Bytes - b.covered.Bytes,
 		Work: b.applied.Work - b.covered.Work, Snapshot: b.covered.Snapshot,
 	}
+}
+
+// measureWork runs apply, and returns the processor time that it took. So a node that waits for a processor takes no more
+// snapshots than others, which would slow it further. If apply has read from the disk, the result is the elapsed time instead,
+// because a replay would wait for the disk too.
+func (f *FSM) measureWork(apply func()) time.Duration {
+	runtime.LockOSThread()
+	defer runtime.UnlockOSThread()
+	before, began := f.threadUsage(), f.now()
+	apply()
+	elapsed, after := f.now()-began, f.threadUsage()
+	if after.DiskBlocks > before.DiskBlocks {
+		return elapsed
+	}
+	return min(after.Processor-before.Processor, elapsed) // under a virtual clock no time elapses
 }
 
 // Backlog returns how much has been applied since the newest snapshot.

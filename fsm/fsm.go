@@ -13,6 +13,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/baton-cluster/baton/fsm/database"
+	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/store"
 	"github.com/baton-cluster/baton/store/keyspace"
@@ -25,6 +26,8 @@ import (
 type FSM struct {
 	log *slog.Logger
 	now func() time.Duration // the database's clock, which measures Backlog.Work; constant without a database
+	// threadUsage is env.ReadThreadUsage, except in tests.
+	threadUsage func() env.ThreadUsage
 
 	// changing is held while the state changes, or is replaced. Its holder may read replica without mu.
 	changing sync.Mutex
@@ -60,7 +63,7 @@ func New(log *slog.Logger) *FSM {
 	if log == nil {
 		log = slog.New(slog.DiscardHandler)
 	}
-	return &FSM{log: log, now: func() time.Duration { return 0 }, replica: replica{store: store.New()}}
+	return &FSM{log: log, now: func() time.Duration { return 0 }, threadUsage: env.ReadThreadUsage, replica: replica{store: store.New()}}
 }
 
 // Apply applies one log entry and returns a []*wire.Result with one result per command.
@@ -100,10 +103,10 @@ func (f *FSM) applyLog(l *raft.Log, apply applyFunc) []*wire.Result {
 	if f.db != nil {
 		f.db.AwaitWriteBack() // before readers are locked out
 	}
-	results, events, keys := f.applyEntry(l.Index, e, func(s *store.Store, index uint64, e *wire.Entry) ([]*wire.Result, []state.Event) {
-		began := f.now() // after the wait for readers, which a replay does not have
-		results, events := apply(s, index, e)
-		f.backlog.addEntry(len(l.Data), f.now()-began)
+	results, events, keys := f.applyEntry(l.Index, e, func(s *store.Store, index uint64, e *wire.Entry) (results []*wire.Result, events []state.Event) {
+		// The measurement begins after the wait for readers, which a replay does not have.
+		work := f.measureWork(func() { results, events = apply(s, index, e) })
+		f.backlog.addEntry(len(l.Data), work)
 		return results, events
 	})
 	f.subs.notify(l.Index, events)
