@@ -5,7 +5,7 @@ package batontest_test
 var budgets = map[string]work{
 	"write":      {logBytes: 169, allocations: 21.9, rowOperations: 5.2, pebbleReads: 0},
 	"keyed call": {logBytes: 207, allocations: 24.5, rowOperations: 10.3, pebbleReads: 0},
-	"open":       {logBytes: 218, allocations: 92.6, rowOperations: 21.6, pebbleReads: 0},
+	"open":       {logBytes: 218, allocations: 92.6, rowOperations: 19.5, pebbleReads: 0},
 	"append":     {logBytes: 185, allocations: 41.8, rowOperations: 6.2, pebbleReads: 0},
 	"failover":   {logBytes: 26, allocations: 32.5, rowOperations: 7.5, pebbleReads: 0},
 	// A step with an empty result is one command. A wait is two: its start, and the start of the next attempt.
@@ -19,8 +19,10 @@ var budgets = map[string]work{
 	"move":  {logBytes: 244, allocations: 136.7, rowOperations: 32, pebbleReads: 1.1},
 	"drain": {logBytes: 60, allocations: 45.3, rowOperations: 9.3, pebbleReads: 0.5},
 	// These begin with empty caches, so each reads its header from pebble.
-	"new login":    {logBytes: 1220, allocations: 60.6, rowOperations: 17.7, pebbleReads: 2.2},
-	"login change": {logBytes: 1230, allocations: 57.9, rowOperations: 8.4, pebbleReads: 1.15},
-	"prolonging":   {logBytes: 89, allocations: 38.1, rowOperations: 6.3, pebbleReads: 1.15},
+	"new login":    {logBytes: 1220, allocations: 50.9, rowOperations: 13.6, pebbleReads: 2.2},
+	"login change": {logBytes: 1230, allocations: 44.9, rowOperations: 7.4, pebbleReads: 1.15},
+	"prolonging":   {logBytes: 89, allocations: 39.2, rowOperations: 6.3, pebbleReads: 1.15},
 	"logout":       {logBytes: 144, allocations: 66.6, rowOperations: 19.7, pebbleReads: 2.2},
+	// The login is on disk, and the replica has its summary.
+	"summarized login change": {logBytes: 1230, allocations: 37.3, rowOperations: 6.2, pebbleReads: 0.05},
 }

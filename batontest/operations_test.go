@@ -72,7 +72,8 @@ type operation struct {
 	// prepare, if set, is not counted. run returns how often it has done the operation.
 	prepare func(*scene)
 	run     func(*scene) (times int)
-	cold    bool // see recording
+	// See recording for these.
+	cold, writtenBack bool
 }
 
 var operations = []operation{
@@ -89,13 +90,14 @@ var operations = []operation{
 	{name: "drain", attached: true, run: (*scene).drain},
 	{name: "new login", prepare: (*scene).ageLogins, run: (*scene).createLogins, cold: true},
 	{name: "login change", prepare: (*scene).ageLogins, run: (*scene).changeLogins, cold: true},
+	{name: "summarized login change", prepare: (*scene).ageLogins, run: (*scene).changeLogins, writtenBack: true},
 	{name: "prolonging", prepare: (*scene).ageLogins, run: (*scene).prolongLogins, cold: true},
 	{name: "logout", prepare: (*scene).ageLogins, run: (*scene).logOut, cold: true},
 }
 
 // record runs the operation, so many rounds, in a cluster with so many sessions.
 func (op operation) record(t *testing.T, sessions, rounds int) recording {
-	r := recording{cold: op.cold}
+	r := recording{cold: op.cold, writtenBack: op.writtenBack}
 	batontest.Run(t, newWorkMux, func(t *testing.T, c *batontest.Cluster) {
 		s := &scene{Cluster: c, t: t, client: c.Client("")}
 		for range sessions {

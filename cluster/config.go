@@ -98,6 +98,8 @@ type Config struct {
 	RedisBudget, DiskBudget uint64
 	// CacheBytes is the size of the database's cache in memory; see database.Config.CacheBytes.
 	CacheBytes int
+	// SummaryBytes bounds the node's summaries of logins; see database.Config.SummaryBytes.
+	SummaryBytes int
 	// FileLimit is how many file descriptors the process may have, or 0 if that is unknown.
 	FileLimit int
 	// Birth, if set, is called on the first leader of a new cluster, with the cluster's id. It returns further commands

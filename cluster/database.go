@@ -12,6 +12,7 @@ import (
 	"github.com/baton-cluster/baton/fsm"
 	"github.com/baton-cluster/baton/fsm/database"
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/store/table"
 )
 
 // diskWithDatabase wraps Config.Disk. When the Raft group opens its log and snapshots, the wrapper also opens the
@@ -25,11 +26,12 @@ func (d diskWithDatabase) Open(dir string) (raft.LogStore, raft.StableStore, raf
 		return nil, nil, nil, nil, err
 	}
 	cfg := database.Config{
-		CacheBytes: c.cfg.CacheBytes,
-		FileLimit:  c.cfg.FileLimit,
-		DiskSpace:  c.cfg.DiskSpace,
-		Clock:      c.cfg.Clock,
-		Log:        c.cfg.Log,
+		CacheBytes:   c.cfg.CacheBytes,
+		SummaryBytes: c.cfg.SummaryBytes,
+		FileLimit:    c.cfg.FileLimit,
+		DiskSpace:    c.cfg.DiskSpace,
+		Clock:        c.cfg.Clock,
+		Log:          c.cfg.Log,
 		OnFailure: func(err error) {
 			c.group.StopOnFatalError(
 				wire.Errorf(wire.Code_INTERNAL, "the database cannot be written: %v; this node stops: check the disk", err),
@@ -48,16 +50,17 @@ func (d diskWithDatabase) Open(dir string) (raft.LogStore, raft.StableStore, raf
 	return logs, stable, c.snapshots, closer, nil
 }
 
-// DatabaseStats holds the metrics of a node's database: its sizes and counters, the log applied since the newest
-// snapshot, the results of the checks for damage, and the progress in removing deleted data.
+// DatabaseStats holds the metrics of a node's database: its sizes and counters, the summaries of logins, the log applied since
+// the newest snapshot, the results of the checks for damage, and the progress in removing deleted data.
 type DatabaseStats struct {
 	database.Stats
-	Backlog fsm.Backlog
-	Scrub   repair.ScrubStatus
-	Reclaim diskspace.ReclaimStatus
+	Summaries table.SummaryStats
+	Backlog   fsm.Backlog
+	Scrub     repair.ScrubStatus
+	Reclaim   diskspace.ReclaimStatus
 }
 
 // DatabaseStats describes this node's database.
 func (c *Cluster) DatabaseStats() DatabaseStats {
-	return DatabaseStats{c.fsm.DatabaseStats(), c.fsm.Backlog(), c.Scrub.Status(), c.Reclaimer.Status()}
+	return DatabaseStats{c.fsm.DatabaseStats(), c.fsm.LoginSummaries(), c.fsm.Backlog(), c.Scrub.Status(), c.Reclaimer.Status()}
 }

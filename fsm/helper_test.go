@@ -131,8 +131,15 @@ func readSnapshot(r io.Reader) (*store.Store, error) {
 // onDisk starts an FSM as a node does. A nil fs stands for a temporary directory.
 func onDisk(t testing.TB, fs vfs.FS, snaps raft.SnapshotStore) *FSM {
 	t.Helper()
-	f, cfg := New(nil), database.Config{Path: "state", FS: fs, OnFailure: func(err error) { t.Error(err) }}
-	if fs == nil {
+	return onDiskWith(t, database.Config{FS: fs}, snaps)
+}
+
+// onDiskWith is onDisk with further settings.
+func onDiskWith(t testing.TB, cfg database.Config, snaps raft.SnapshotStore) *FSM {
+	t.Helper()
+	f := New(nil)
+	cfg.Path, cfg.OnFailure = "state", func(err error) { t.Error(err) }
+	if cfg.FS == nil {
 		cfg.Path = t.TempDir()
 	}
 	t.Cleanup(f.Close)

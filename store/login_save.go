@@ -19,6 +19,9 @@ func applySaveLogin(tx *state.Tx, c *wire.SaveLogin, res *wire.Result) {
 		res.Code = importLogin(tx, c, res)
 		return
 	}
+	if c.GetValue() != nil && !c.Creates() {
+		tx.RecallLogin(c.GetSession())
+	}
 	r, runs := beginLoginRequest(tx, c.GetSession(), c.GetRecord(), res)
 	if !runs {
 		return
@@ -67,8 +70,8 @@ func addLogin(tx *state.Tx, c *wire.SaveLogin) (*state.Session, wire.Code) {
 	if refusal := p.findRoom(tx, s, c); refusal != wire.Code_OK {
 		return nil, refusal
 	}
-	setUser(tx, s, c.GetUser()) // so the login enters the right indexes at once
-	addSleepingSession(tx, s)
+	beginSleepingSession(tx, s)
+	tx.AddLogin(s)
 	p.apply(tx, s, c)
 	return s, wire.Code_OK
 }
@@ -141,7 +144,7 @@ func planSave(tx *state.Tx, s *state.Session, c *wire.SaveLogin, isNew bool) (p 
 // omittedFields returns the deletions of a login's independent fields that are not among the given ones, which are sorted.
 func omittedFields(tx *state.Tx, s *state.Session, fields []*wire.Change) (deletions []*wire.Change) {
 	compare := func(f *wire.Change, name string) int { return strings.Compare(f.GetKey(), name) }
-	for key := range tx.KeysOf(s).Keys("") {
+	for _, key := range tx.KeyNames(s) {
 		name, isField := strings.CutPrefix(key, state.LoginFieldPrefix)
 		if _, isGiven := slices.BinarySearchFunc(fields, name, compare); isField && !isGiven {
 			deletions = append(deletions, &wire.Change{Key: key, Delete: true})

@@ -15,21 +15,14 @@ import (
 // noteServed records that a request may have changed or ended the login with the given id.
 func noteServed(tx *state.Tx, id string) {
 	if name, _, isLogin := api.CutLoginID(id); isLogin {
-		noteSiteServed(tx, tx.Site(name))
-	}
-}
-
-func noteSiteServed(tx *state.Tx, site *state.Site) {
-	if !site.HasServed {
-		site.HasServed = true
-		state.Sites.Put(tx, site)
+		tx.NoteSiteServed(name)
 	}
 }
 
 // refuseImports marks all sites of a state that a cluster goes back to. They may have served since.
 func refuseImports(tx *state.Tx) {
 	for _, site := range slices.Collect(state.Sites.All(tx)) {
-		noteSiteServed(tx, site)
+		tx.NoteSiteServed(site.Name)
 	}
 }
 
@@ -74,7 +67,7 @@ func importLogin(tx *state.Tx, c *wire.SaveLogin, res *wire.Result) (refusal wir
 	s.UsedUS = int64(runUS)
 	if site.ImportRunUS != runUS {
 		site.ImportRunUS = runUS
-		state.Sites.Put(tx, site)
+		tx.PutSite(site)
 	}
 	res.Reply = &wire.Reply{}
 	return wire.Code_OK
@@ -112,7 +105,7 @@ func applyEndSiteLogins(tx *state.Tx, c *wire.EndSiteLogins, res *wire.Result) {
 		return !isSpared && strings.HasPrefix(s.ID, prefix)
 	})
 	if runUS == 0 && res.EndedLogins > 0 {
-		noteSiteServed(tx, site)
+		tx.NoteSiteServed(site.Name)
 	}
 }
 
@@ -125,6 +118,6 @@ func applyResetSite(tx *state.Tx, c *wire.ResetSite, res *wire.Result) {
 	default:
 		// The new number refuses the late copies of earlier imports.
 		site := tx.Site(c.GetSite())
-		state.Sites.Put(tx, &state.Site{Name: site.Name, ImportRunUS: max(uint64(tx.WallUS()), site.ImportRunUS+1)})
+		tx.PutSite(&state.Site{Name: site.Name, ImportRunUS: max(uint64(tx.WallUS()), site.ImportRunUS+1)})
 	}
 }

@@ -74,6 +74,14 @@ func TestImportUndoesNoRequest(t *testing.T) {
 	}
 }
 
+func TestSiteServesAgainInTheEntryOfItsReset(t *testing.T) {
+	h := newHarnessWithLogin(t)
+	h.entry(h.logoutCmd("first", "ada"), commandOf(&wire.ResetSite{Site: "shop"}), h.saveCmd(save{newCookie: "other"}))
+	if site := h.s.Site("shop"); !site.HasServed || site.ImportRunUS == 0 {
+		t.Errorf("after a logout, a reset and a save, the site is %+v", site)
+	}
+}
+
 func TestImportEvictsNothing(t *testing.T) {
 	h := newHarness(t)
 	h.createLimitedToken("site", "", &wire.Quota{Sessions: 1})

@@ -43,7 +43,7 @@ func TestRecordedLogsReplayToEqualResultsAndHashes(t *testing.T) {
 	forEachRelease(t, func(t *testing.T, logs []*recordedLog) {
 		failures := 0
 		for i, l := range logs {
-			engine := table.NewMemory()
+			engine := summarizedEngine{table.NewMemory()}
 			err := l.replay(engine)
 			if err == nil && digestOfEngine(engine) != l.Engine {
 				err = errors.New("the rows are equal, but an index or a sum differs")
@@ -58,6 +58,11 @@ func TestRecordedLogsReplayToEqualResultsAndHashes(t *testing.T) {
 		}
 	})
 }
+
+// summarizedEngine makes a store keep summaries of logins, as a node does.
+type summarizedEngine struct{ *table.Memory }
+
+func (summarizedEngine) SummaryBytes() int { return 1 << 20 }
 
 // usedEngine notes the tables that get a row.
 type usedEngine struct {

@@ -52,6 +52,9 @@ func (e *watchedEngine) Set(key, value []byte)    { e.Swap(key, value, nil) }
 func (e *watchedEngine) Insert(key, value []byte) { e.Swap(key, value, nil) }
 func (e *watchedEngine) Delete(key []byte)        { e.Take(key, nil) }
 
+// SummaryBytes gives this engine summaries of a few logins. The second engine has none.
+func (e *watchedEngine) SummaryBytes() int { return 4 << 10 }
+
 func mustOpen(e table.Engine) *Store {
 	s, err := Open(e)
 	if err != nil {

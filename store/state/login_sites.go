@@ -39,6 +39,24 @@ func (r *Reader) Site(name string) *Site {
 	return &Site{Name: name}
 }
 
+// PutSite stores a site's row.
+func (tx *Tx) PutSite(site *Site) {
+	tx.servedSite = ""
+	Sites.Put(tx, site)
+}
+
+// NoteSiteServed sets Site.HasServed. The saves of an entry mostly have the same site, whose row it then reads only once.
+func (tx *Tx) NoteSiteServed(name string) {
+	if name == tx.servedSite {
+		return
+	}
+	if site := tx.Site(name); !site.HasServed {
+		site.HasServed = true
+		tx.PutSite(site)
+	}
+	tx.servedSite = name
+}
+
 // loginGroup counts the logins that one API token has created at one site.
 type loginGroup struct {
 	site, token                      string

@@ -28,7 +28,8 @@ type Tx struct {
 	// pushedBytes is the size of the pushes that were added, or that left an outbox. sweepPushes may delete that much
 	// more.
 	pushedBytes        int
-	revocationsChanged bool // a revocation without a session has changed
+	revocationsChanged bool   // a revocation without a session has changed
+	servedSite         string // the last site for which NoteSiteServed was called, or ""
 
 	hasVoidRows bool // ended handoffs between cells may have left rows to delete
 	buffers     rowBuffers
@@ -65,10 +66,12 @@ func (tx *Tx) Flush() {
 	for _, s := range tx.edited {
 		if tx.editing[s.ID] == s {
 			tx.refundPending(s)
+			tx.readOmittedValue(s)
 			Sessions.Put(tx, s)
 			delete(tx.editing, s.ID)
 		}
 	}
+	tx.tables.EndRecall()
 	clear(tx.edited)
 	tx.edited = tx.edited[:0]
 }
@@ -136,6 +139,7 @@ func (m *Machine) Begin(index uint64, wallUS int64) *Tx {
 	tx.progress.position, tx.wallUS = CommandPosition(index, 0), wallUS
 	clear(tx.pushed)
 	tx.pushed = tx.pushed[:0]
+	tx.servedSite = ""
 	return tx
 }
 

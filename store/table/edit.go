@@ -1,6 +1,6 @@
 package table
 
-import "slices"
+import "bytes"
 
 const (
 	// decodedBytesDefault bounds the estimated memory of the cache decodedRows, unless the engine is a sizedEngine.
@@ -16,6 +16,9 @@ const (
 type decodedRows struct {
 	byKey           map[string]*decodedRow // by the key in the engine
 	bytes, bytesMax int
+	// recalled is the row of Table.Recall, unless its field row is nil. It may come from a summary, so it never enters byKey.
+	recalled    decodedRow
+	recalledKey Key
 }
 
 // sizedEngine is an Engine whose cache follows the node's memory. The decoded rows may take as much again.
@@ -41,6 +44,14 @@ type decodedRow struct {
 
 func (r *decodedRow) bytes() int { return 2*r.size + decodedOverheadBytes }
 
+// find returns the cached row with an engine key, or nil.
+func (d *decodedRows) find(key Key) *decodedRow {
+	if d.recalled.row != nil && bytes.Equal(key, d.recalledKey) {
+		return &d.recalled
+	}
+	return d.byKey[string(key)]
+}
+
 // add caches a row under its engine key. If the cache is full, add empties it first.
 func (d *decodedRows) add(key Key, r *decodedRow) {
 	if d.bytes > d.bytesMax {
@@ -52,13 +63,24 @@ func (d *decodedRows) add(key Key, r *decodedRow) {
 func (d *decodedRows) empty() {
 	clear(d.byKey)
 	d.bytes = 0
+	d.recalled.row = nil
 }
 
 func (d *decodedRows) drop(key Key) {
-	if r := d.byKey[string(key)]; r != nil {
+	switch r := d.find(key); r {
+	case nil:
+	case &d.recalled:
+		r.row = nil
+	default:
 		delete(d.byKey, string(key))
 		d.bytes -= r.bytes()
 	}
+}
+
+// describe returns the decodedRow, without its size, for the stored row v with the given engine key and hash. It reuses buffer.
+func (t *schema) describe(tx *Tx, key Key, v any, hash uint64, buffer derived) decodedRow {
+	tx.derived[0] = t.in(nil).derive(tx.derived[0], tx.r.totals.level, key[1:], v)
+	return decodedRow{row: v, charge: t.charge(v), hash: hash, derived: append(buffer[:0], tx.derived[0]...)}
 }
 
 // Edit returns the row with the given key for the caller to modify, or nil if there is none. Unlike Get it caches the
@@ -67,9 +89,8 @@ func (d *decodedRows) drop(key Key) {
 func (t *Table[V]) Edit(w Writable, key Key) *V { return typed[*V](t.schema.edit(w.writer(), key)) }
 
 func (t *schema) edit(tx *Tx, key Key) any {
-	p := t.in(nil)
-	tx.fullKey = p.fullKey(tx.fullKey[:0], key)
-	if r := tx.decoded.byKey[string(tx.fullKey)]; r != nil {
+	tx.fullKey = t.in(nil).fullKey(tx.fullKey[:0], key)
+	if r := tx.decoded.find(tx.fullKey); r != nil {
 		return r.row
 	}
 	value, ok := tx.engine.Get(tx.fullKey)
@@ -77,9 +98,9 @@ func (t *schema) edit(tx *Tx, key Key) any {
 		return nil
 	}
 	v := t.mustDecode(&tx.coder, tx.fullKey[1:], value)
-	tx.derived[0] = p.derive(tx.derived[0], tx.r.totals.level, tx.fullKey[1:], v)
-	hash := hashRow(tx.fullKey, HashValue(value))
-	tx.decoded.add(tx.fullKey, &decodedRow{v, len(value), t.charge(v), hash, slices.Clone(tx.derived[0])})
+	r := t.describe(tx, tx.fullKey, v, hashRow(tx.fullKey, HashValue(value)), nil)
+	r.size = len(value)
+	tx.decoded.add(tx.fullKey, &r)
 	return v
 }
 
@@ -89,7 +110,7 @@ func (t *Table[V]) Peek(r Readable, key Key) *V { return typed[*V](t.schema.peek
 
 func (t *schema) peek(r Readable, key Key) any {
 	if decoded := r.reader().decoded; decoded != nil {
-		if kept := decoded.byKey[string(t.in(nil).fullKey(NewKey(), key))]; kept != nil {
+		if kept := decoded.find(t.in(nil).fullKey(NewKey(), key)); kept != nil {
 			return kept.row
 		}
 	}
@@ -100,7 +121,7 @@ func (t *schema) peek(r Readable, key Key) any {
 // reading the former version. For any other row it changes nothing and returns false.
 func (t *schema) putDecoded(tx *Tx, v any) bool {
 	tx.fullKey = t.key(append(tx.fullKey[:0], t.id), v)
-	r := tx.decoded.byKey[string(tx.fullKey)]
+	r := tx.decoded.find(tx.fullKey)
 	if r == nil || r.row != v {
 		return false
 	}
@@ -111,7 +132,10 @@ func (t *schema) putDecoded(tx *Tx, v any) bool {
 	tx.r.totals.addHashed(hash, charge)
 	tx.derived[0] = t.in(nil).derive(tx.derived[0], tx.r.totals.level, tx.fullKey[1:], v)
 	t.in(nil).updateDerived(tx, r.derived, tx.derived[0])
-	if !t.hot(v) {
+	if t.isSummarized(tx, v) {
+		t.summarize(tx, v, hash)
+	}
+	if !t.hot(v) || r == &tx.decoded.recalled {
 		tx.decoded.drop(tx.fullKey)
 		return true
 	}

@@ -358,6 +358,17 @@ var sessionMutants = []Mutant{
 		},
 	},
 	{
+		Name:      "summary-outlives-row",
+		Invariant: "D11",
+		Fault:     "the summary of a login stays when its row is deleted, also one that never reached the disk",
+		Package:   "fsm",
+		Test:      "TestSummaryEndsWithItsLogin",
+		Complaint: `between_two_write-backs: with summaries, entry \d+ has the results`,
+		Edits: []Edit{
+			{"store/table/summary.go", "\tg.drop(key)\n\treturn g.Engine.Take(", "\treturn g.Engine.Take("},
+		},
+	},
+	{
 		Name:      "filter-denies-a-row",
 		Invariant: "D1",
 		Fault:     "a counter of a filter that has reached its limit falls again, and reaches 0 while rows exist",

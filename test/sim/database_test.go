@@ -74,11 +74,12 @@ func (d *simDisk) damageCheckpoints(dir string) (damaged string) {
 
 var _ statedb.TunedDisk = (*simDisk)(nil)
 
-// TuneDatabase gives each start a tiny cache, and write-backs of another size. A disk that fails takes no new rows.
+// TuneDatabase gives each start a tiny cache, and other sizes of write-backs and summaries. A disk that fails takes no new rows.
 func (d *simDisk) TuneDatabase(cfg *database.Config) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	cfg.CacheBytes, cfg.ChangedBytes = 64<<10, 16<<10<<d.rng.IntN(5)
+	cfg.SummaryBytes = cfg.ChangedBytes / 32 // from one summary of a login to about thirty
 	cfg.FS = errorfs.Wrap(d.database, errorfs.InjectorFunc(func(op errorfs.Op) error {
 		if op.Kind != errorfs.OpCreate || !strings.HasSuffix(op.Path, ".sst") || !strings.Contains(op.Path, "working") {
 			return nil

@@ -13,6 +13,16 @@ var (
 		"Lookups of blocks in the cache, by outcome: hit or miss.",
 		"outcome",
 	)
+	metricSummaries = newMetricDesc(
+		"login_summary_bytes",
+		"Memory of the summaries by which the node replaces logins without reading them, and its limit.",
+		"what",
+	)
+	metricSummaryLookups = newMetricDesc(
+		"login_summary_lookups_total",
+		"Saves that replace a login's value, by outcome: hit, or miss if the login had to be read.",
+		"outcome",
+	)
 	metricWriteBacks = newMetricDesc("database_write_backs_total", "Batches of changed rows that were written to the database's files.")
 	metricStalls     = newMetricDesc(
 		"database_stalls_total",
@@ -51,6 +61,10 @@ func (src *Sources) collectDatabase(to sink) {
 	to.gauge(metricCache, float64(db.CacheBytesMax), "limit")
 	to.counter(metricCacheLookups, db.CacheHits, "hit")
 	to.counter(metricCacheLookups, db.CacheMisses, "miss")
+	to.gauge(metricSummaries, float64(db.Summaries.Bytes), "used")
+	to.gauge(metricSummaries, float64(db.Summaries.BytesMax), "limit")
+	to.counter(metricSummaryLookups, db.Summaries.Hits, "hit")
+	to.counter(metricSummaryLookups, db.Summaries.Misses, "miss")
 	to.counter(metricWriteBacks, db.WriteBacks)
 	to.counter(metricStalls, db.Stalls)
 	to.gauge(metricSnapshot, float64(db.Backlog.Snapshot))
