@@ -211,13 +211,13 @@ func TestSummariesChangeNoResult(t *testing.T) {
 
 // A row that is stored and deleted between two write-backs leaves no trace in the database, not even a deletion.
 func TestSummaryEndsWithItsLogin(t *testing.T) {
-	for name, isWrittenBack := range map[string]bool{"on disk": true, "between two write-backs": false} {
+	for _, name := range []string{"between two write-backs", "on disk"} {
 		t.Run(name, func(t *testing.T) {
 			p := newReplicaPair(t, 1, database.Config{SummaryBytes: 1 << 20})
 			id, verifier := loginID(1), p.randomVerifier()
 			value := &wire.LoginValue{Data: []byte("value"), TtlUs: wire.TTLNeverUS}
 			p.apply(saveCommand(&wire.SaveLogin{Session: id, Record: p.newRecord(id), NewVerifier: verifier, Value: value}))
-			if isWrittenBack {
+			if name == "on disk" {
 				takeSnapshot(t, p.summarized)
 			}
 			p.apply(&wire.Command{Kind: &wire.Command_EndLogin{EndLogin: &wire.EndLogin{Session: id, Record: p.newRecord(id), Verifier: verifier}}})
