@@ -50,22 +50,24 @@ func TestSummaryHoldsNothingThatWasRemoved(t *testing.T) {
 			[][]byte{[]byte(user), []byte(field), verifierOf("first")},
 		},
 	} {
-		h := newHarness(t)
-		h.ok(h.saveCmd(save{newCookie: "first", user: user, value: "a secret value", fields: []*wire.Change{put("f", field)}}))
-		former := h.summaryMemory()
-		if holdsBytes(former, []byte("a secret value")) {
-			t.Error("a summary has the value")
-		}
-		for _, secret := range c.secrets {
-			if !holdsBytes(former, secret) {
-				t.Fatalf("the summary lacks %q", secret)
+		for _, later := range [][]string{nil, {"other", "further", "last"}} { // these make the buckets grow
+			h := newHarness(t)
+			h.ok(h.saveCmd(save{newCookie: "first", user: user, value: "a secret value", fields: []*wire.Change{put("f", field)}}))
+			former := h.summaryMemory()
+			if holdsBytes(former, []byte("a secret value")) {
+				t.Error("a summary has the value")
 			}
-		}
-		h.visit("other", "further", "last") // the buckets grow
-		c.remove(h)
-		for _, secret := range c.secrets {
-			if holdsBytes(former, secret) || holdsBytes(h.summaryMemory(), secret) {
-				t.Errorf("after %s the summaries hold %q", name, secret)
+			for _, secret := range c.secrets {
+				if !holdsBytes(former, secret) {
+					t.Fatalf("the summary lacks %q", secret)
+				}
+			}
+			h.visit(later...)
+			c.remove(h)
+			for _, secret := range c.secrets {
+				if holdsBytes(former, secret) || holdsBytes(h.summaryMemory(), secret) {
+					t.Errorf("after %s the summaries hold %q", name, secret)
+				}
 			}
 		}
 	}
