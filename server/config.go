@@ -127,8 +127,10 @@ type Config struct {
 	NoSpreading bool
 	// TuneGC makes the whole process collect garbage, while the node is open, whenever its heap has
 	// grown by 15 % or 40 MiB, whichever is more, instead of by 100 %. That takes processor time, and
-	// keeps the memory near what is in use. It has no effect if the environment sets GOGC or GOMEMLIMIT,
-	// or the program has called debug.SetGCPercent or debug.SetMemoryLimit. Package cli sets it.
+	// keeps the memory near what is in use. While the process is idle and its heap holds at most 32 MiB, it
+	// also collects after each 2 MiB, and returns the free memory to the system. TuneGC has no effect if the
+	// environment sets GOGC or GOMEMLIMIT, or the program has called debug.SetGCPercent or
+	// debug.SetMemoryLimit. Package cli sets it.
 	TuneGC bool
 	// TrustClocks makes the cluster believe the machines' clocks about how long it was down. After an outage, the cluster
 	// advances its own time, by which sessions expire, by the length of the outage. Without TrustClocks, a cluster that seems

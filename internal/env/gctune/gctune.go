@@ -3,10 +3,12 @@
 // Go's default of 100 % doubles the memory of a node with many sessions: a million keys of 300
 // bytes were measured at 1.2 GB with the default, and at 0.65 GB with this package. A fixed small
 // percentage would make a small heap collect several times a second. So after each collection the
-// percentage for the next one is computed from the heap's size.
+// percentage for the next one is computed from the heap's size. An idle process with a small heap
+// also returns its garbage to the system.
 package gctune
 
 import (
+	"context"
 	"math"
 	"os"
 	"runtime"
@@ -30,9 +32,9 @@ var tuner = struct {
 	percent int  // the GC percentage that this package has left in force
 }{percent: defaultPercent}
 
-// Start runs a collection, and adjusts the GC percentage after each one until all callers have called
-// stop. Then the default is restored. The percentage is left alone while the environment sets GOGC or
-// GOMEMLIMIT, or the program has set a percentage or a memory limit with package debug.
+// Start runs a collection. Until all callers have called stop, it adjusts the GC percentage after each one, and
+// trims the process while it is idle. Then the default is restored. It does neither while the environment sets
+// GOGC or GOMEMLIMIT, or the program has set a percentage or a memory limit with package debug.
 func Start() (stop func()) {
 	if os.Getenv("GOGC") != "" || os.Getenv("GOMEMLIMIT") != "" {
 		return func() {}
@@ -42,7 +44,29 @@ func Start() (stop func()) {
 	// 1000 for a heap that is no longer small.
 	runtime.GC()
 	addUsers(1)
-	return sync.OnceFunc(func() { addUsers(-1) })
+	ctx, cancel := context.WithCancel(context.Background())
+	var trimming sync.WaitGroup
+	trimming.Go(func() { new(idleTrimmer).run(ctx) })
+	return sync.OnceFunc(func() {
+		cancel()
+		trimming.Wait()
+		addUsers(-1)
+	})
+}
+
+// isSetByProgram reports whether the program has set a percentage or a memory limit with package debug.
+func isSetByProgram() bool {
+	tuner.mu.Lock()
+	defer tuner.mu.Unlock()
+	hasPercent, hasLimit := readSettings()
+	return hasPercent || hasLimit
+}
+
+// readSettings reports which settings the program has made. tuner.mu is held.
+func readSettings() (hasPercent, hasLimit bool) {
+	m := []metrics.Sample{{Name: "/gc/gogc:percent"}, {Name: "/gc/gomemlimit:bytes"}}
+	metrics.Read(m)
+	return m[0].Value.Uint64() != uint64(tuner.percent), m[1].Value.Uint64() != math.MaxInt64
 }
 
 func addUsers(n int) {
@@ -62,16 +86,14 @@ func afterCollection(struct{}) {
 // adjustPercent sets how much the heap may grow until the next collection, and arranges to run again
 // after that collection. tuner.mu is held.
 func adjustPercent() {
-	m := []metrics.Sample{
-		{Name: "/gc/gogc:percent"}, {Name: "/gc/gomemlimit:bytes"},
-		{Name: "/gc/scan/stack:bytes"}, {Name: "/gc/heap/live:bytes"}, {Name: "/gc/scan/globals:bytes"},
-	}
+	m := []metrics.Sample{{Name: "/gc/scan/stack:bytes"}, {Name: "/gc/heap/live:bytes"}, {Name: "/gc/scan/globals:bytes"}}
 	metrics.Read(m)
+	hasPercent, hasLimit := readSettings()
 	want := defaultPercent
-	if hasLimit := m[1].Value.Uint64() != math.MaxInt64; tuner.users > 0 && !hasLimit {
-		want = percentFor(m[2].Value.Uint64(), m[3].Value.Uint64()+m[4].Value.Uint64())
+	if tuner.users > 0 && !hasLimit {
+		want = percentFor(m[0].Value.Uint64(), m[1].Value.Uint64()+m[2].Value.Uint64())
 	}
-	if untouched := m[0].Value.Uint64() == uint64(tuner.percent); untouched && want != tuner.percent {
+	if !hasPercent && want != tuner.percent {
 		debug.SetGCPercent(want)
 		tuner.percent = want
 	}
