@@ -8,6 +8,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/server/upgradecheck"
 )
 
@@ -28,9 +29,26 @@ func newUpgradeCmd(con *console) *cobra.Command {
 		Example: "  baton upgrade finalize",
 		Args:    cobra.NoArgs,
 	}, func(ctx context.Context, a *admin.Client, _ []string) (admin.Upgrade, error) {
-		return a.FinalizeUpgrade(ctx)
+		u, err := a.FinalizeUpgrade(ctx)
+		if err == nil {
+			err = checkFinalLevel(u)
+		}
+		return u, err
 	}, printUpgrade))
 	return cmd
+}
+
+// checkFinalLevel fails if the nodes have found nothing to finalize because none of them has been upgraded.
+func checkFinalLevel(u admin.Upgrade) error {
+	if u.From != u.To || u.To >= wire.FeatureLevel {
+		return nil
+	}
+	return wire.Errorf(
+		wire.Code_WRONG_VERSION,
+		"the nodes run a build of feature level %d, and this program has %d: restart each node with this build first",
+		u.To,
+		wire.FeatureLevel,
+	)
 }
 
 func newUpgradeCheckCmd(con *console) *cobra.Command {
