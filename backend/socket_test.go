@@ -67,10 +67,12 @@ func TestRequestsThatWaitForASlowLineAreNotSent(t *testing.T) {
 	if s.send(record.Record{}) != nil {
 		t.Error("the queue has no bound")
 	}
-	if s.tick(); len(first.done) > 0 {
+	s.tick()
+	if len(first.done) > 0 {
 		t.Error("a request is withdrawn before it has waited for a whole interval")
 	}
-	if s.tick(); first.status != record.StatusUseHTTP || len(s.full) > 0 {
+	s.tick()
+	if first.status != record.StatusUseHTTP || len(s.full) > 0 {
 		t.Errorf("the first request has the status %d, and %d messages still wait", first.status, len(s.full))
 	}
 }

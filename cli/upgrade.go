@@ -8,7 +8,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/baton-cluster/baton/admin"
-	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/internal/api"
 	"github.com/baton-cluster/baton/server/upgradecheck"
 )
 
@@ -40,14 +40,14 @@ func newUpgradeCmd(con *console) *cobra.Command {
 
 // checkFinalLevel fails if the nodes have found nothing to finalize because none of them has been upgraded.
 func checkFinalLevel(u admin.Upgrade) error {
-	if u.From != u.To || u.To >= wire.FeatureLevel {
+	if u.From != u.To || u.To >= admin.FeatureLevel {
 		return nil
 	}
-	return wire.Errorf(
-		wire.Code_WRONG_VERSION,
+	return api.Errorf(
+		api.WrongVersion,
 		"the nodes run a build of feature level %d, and this program has %d: restart each node with this build first",
 		u.To,
-		wire.FeatureLevel,
+		admin.FeatureLevel,
 	)
 }
 

@@ -98,7 +98,7 @@ func testSavesTogether(t *testing.T, b client) {
 func TestSavesOfAMessageShareTheirCosts(t *testing.T) {
 	const (
 		messages, savesPerMessage = 20, 32
-		// allocationsMax is for one save at all three nodes. A save that travels alone takes about twice as many.
+		// allocationsMax is for one save at all three nodes. A save that travels alone takes over half as many again.
 		allocationsMax = 190
 	)
 	b := startCluster(t, 3).backend(t)
@@ -125,7 +125,8 @@ func TestSavesOfAMessageShareTheirCosts(t *testing.T) {
 		}
 		runtime.ReadMemStats(&after)
 		each := (after.Mallocs - before.Mallocs) / (messages * savesPerMessage)
-		if t.Logf("at node %d, a save takes %d allocations", node, each); each > allocationsMax {
+		t.Logf("at node %d, a save takes %d allocations", node, each)
+		if each > allocationsMax {
 			t.Errorf("that is more than %d", allocationsMax)
 		}
 	}
