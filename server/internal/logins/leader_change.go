@@ -1,6 +1,7 @@
 package logins
 
 import (
+	"cmp"
 	"context"
 
 	"google.golang.org/protobuf/proto"
@@ -54,15 +55,15 @@ func (s *Service) commit(ctx context.Context, caller *wire.ExternalCaller, chang
 	results, admitted := make([]*wire.Result, len(changes)), make([]*wire.Command, 0, len(changes))
 	tokenErr := s.cfg.Worker.CheckAPIToken(caller.GetTokenHash())
 	for i, change := range changes {
-		err := tokenErr
-		if save := change.GetSaveLogin(); err == nil && save != nil && !save.IsLogout() {
+		save, err := change.GetSaveLogin(), tokenErr
+		if err == nil && save != nil && !save.IsLogout() {
 			err = s.cfg.Worker.AdmitWrite(save.GetSession(), caller.Key())
 		}
 		if err != nil {
 			results[i] = &wire.Result{Reply: handler.ErrorReply(err)}
 			continue
 		}
-		s.cfg.Answers.Drop(change.Session())
+		s.cfg.Answers.Drop(cmp.Or(save.GetSession(), change.GetEndLogin().GetSession(), change.GetProlongLogin().GetSession()))
 		if mayEvict && canEvict(change) {
 			change = proto.CloneOf(change) // an earlier attempt may still wait for the log
 			change.GetSaveLogin().MayEvict = true
