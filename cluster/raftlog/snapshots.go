@@ -32,7 +32,7 @@ func OpenSnapshots(dir string) (raft.SnapshotStore, error) {
 	if err := checkSnapshotDirs(dir, files); err != nil {
 		return nil, err
 	}
-	tidy := &tidySnapshots{SnapshotStore: files, dir: filepath.Join(dir, SnapshotDir), writing: map[string]bool{}}
+	tidy := &tidySnapshots{SnapshotStore: files, dir: filepath.Join(dir, SnapshotDir), syncDir: SyncDir, writing: map[string]bool{}}
 	if err := tidy.removeUnfinished(); err != nil {
 		return nil, wire.Errorf(wire.Code_UNAVAILABLE, "an unfinished snapshot under %s cannot be removed: %w", dir, err)
 	}
@@ -44,6 +44,7 @@ func OpenSnapshots(dir string) (raft.SnapshotStore, error) {
 type tidySnapshots struct {
 	raft.SnapshotStore
 	dir     string
+	syncDir func(dir string) error
 	mu      sync.Mutex
 	writing map[string]bool // ids of the snapshots that are being written
 }
@@ -103,7 +104,7 @@ func (s *tidySnapshots) removeTwins(id string) error {
 		if err := os.Rename(path, path+unfinishedSuffix); err != nil { // half of a snapshot would count as damage
 			return err
 		}
-		if err := errors.Join(SyncDir(s.dir), s.removeLocked()); err != nil {
+		if err := errors.Join(s.syncDir(s.dir), s.removeLocked()); err != nil {
 			return err
 		}
 	}
@@ -133,7 +134,7 @@ func (s *tidySink) Close() error {
 		return s.store.finishWrite(s.ID(), err)
 	}
 	if err == nil { // raft syncs the files and the parent, but not the directory that names the files
-		if err = SyncDir(filepath.Join(s.store.dir, s.ID())); errors.Is(err, os.ErrNotExist) {
+		if err = s.store.syncDir(filepath.Join(s.store.dir, s.ID())); errors.Is(err, os.ErrNotExist) {
 			err = nil // it was cancelled, or is too old
 		}
 	}

@@ -1,6 +1,7 @@
 package raftlog
 
 import (
+	"errors"
 	"io"
 	"os"
 	"path/filepath"
@@ -110,4 +111,21 @@ func TestSameSnapshotTwiceInAMillisecond(t *testing.T) {
 			t.Errorf("the folder has %v", entries)
 		}
 	})
+}
+
+// Raft trims its log once Close has returned, so the names of a snapshot's files must outlast a power cut by then.
+func TestSnapshotIsNotDoneBeforeItsDirectoryIsSynced(t *testing.T) {
+	snaps, err := OpenSnapshots(t.TempDir())
+	rig.Must(t, err)
+	sink, err := snaps.Create(raft.SnapshotVersionMax, 7, 3, raft.Configuration{}, 1, nil)
+	rig.Must(t, err)
+	snaps.(*tidySnapshots).syncDir = func(dir string) error {
+		if _, err := os.Stat(filepath.Join(dir, "state.bin")); err != nil {
+			return nil
+		}
+		return syscall.EIO
+	}
+	if err := sink.Close(); !errors.Is(err, syscall.EIO) {
+		t.Errorf("the snapshot has ended with %v, although its directory cannot be synced", err)
+	}
 }
