@@ -6,6 +6,7 @@ import (
 	"maps"
 	"slices"
 
+	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/baton-cluster/baton/internal/wire"
@@ -14,6 +15,7 @@ import (
 // Mirror is an ordered key-value store that holds a copy of a Table, which itself lives in memory. The table writes its
 // changes to the mirror, and Open rebuilds the table from it after a restart.
 type Mirror interface {
+	// Set stores a copy of its arguments.
 	Set(key, value []byte)
 	Delete(key []byte)
 	// Scan calls yield for each key in order, until it returns false.
@@ -33,7 +35,8 @@ const (
 // the last call. The other fields describe the history and the quotas as the mirror has them. The methods do nothing on
 // a nil pointer, which a table without a mirror has.
 type changes struct {
-	keys    map[string]bool
+	// keys holds the present row of each key, or the zero row if it must be looked up.
+	keys    map[string]row
 	writers map[uint64]bool
 	// firstRemoval and endRemoval delimit the remembered deletions of keys that the mirror has: those with numbers in
 	// [firstRemoval, endRemoval). See history.dropped for the numbers.
@@ -42,9 +45,16 @@ type changes struct {
 	quotas                   []*wire.KeyQuota
 }
 
-func (c *changes) noteRow(r row) bool {
+func (c *changes) noteInserted(r row) {
 	if c != nil {
-		c.keys[keyOf(r.rec)] = true
+		c.keys[keyOf(r.rec)] = r
+	}
+}
+
+// noteRemoved leaves the key to be looked up, because an undone FLUSHALL brings rows back without a note.
+func (c *changes) noteRemoved(r row) bool {
+	if c != nil {
+		c.keys[keyOf(r.rec)] = row{}
 	}
 	return true
 }
@@ -72,7 +82,7 @@ func Open(m Mirror) (t *Table, err error) {
 	})
 	h := &t.history
 	t.changed = &changes{
-		keys:         map[string]bool{},
+		keys:         map[string]row{},
 		writers:      map[uint64]bool{},
 		firstRemoval: h.dropped,
 		endRemoval:   h.dropped + uint64(len(h.removals)),
@@ -102,23 +112,14 @@ func (t *Table) LoadRecord(rec *wire.SnapshotRecord) bool {
 func (t *Table) WriteChanges(m Mirror) {
 	c := t.changed
 	set := func(key []byte, rec *wire.SnapshotRecord) {
-		value, _ := proto.Marshal(rec) // only invalid UTF-8 could fail, and the only string has passed through the log
-		m.Set(key, value)
+		// Only invalid UTF-8 could fail, and the only string has passed through the log.
+		t.scratch, _ = proto.MarshalOptions{}.MarshalAppend(t.scratch[:0], rec)
+		m.Set(key, t.scratch)
 	}
-	for _, key := range slices.Sorted(maps.Keys(c.keys)) {
-		at := append([]byte{mirrorKey}, key...)
-		if r, ok := t.findRow([]byte(key)); ok {
-			asRowVisitor(func(k *wire.KeyRow) bool {
-				set(at, &wire.SnapshotRecord{Kind: &wire.SnapshotRecord_Key{Key: k}})
-				return true
-			})(r)
-		} else {
-			m.Delete(at)
-		}
-	}
+	t.writeRows(m, set)
 	for _, id := range slices.Sorted(maps.Keys(c.writers)) {
 		if w := t.writers[id]; w != nil {
-			set(numberedKey(mirrorWriter, id), &wire.SnapshotRecord{Kind: &wire.SnapshotRecord_KeyWriter{KeyWriter: w.proto()}})
+			m.Set(numberedKey(mirrorWriter, id), w.marshalRecord())
 		} else {
 			m.Delete(numberedKey(mirrorWriter, id))
 		}
@@ -137,6 +138,54 @@ func (t *Table) WriteChanges(m Mirror) {
 	t.writeHistory(m, func(key []byte, h *wire.KeyHistory) {
 		set(key, &wire.SnapshotRecord{Kind: &wire.SnapshotRecord_KeyHistory{KeyHistory: h}})
 	})
+}
+
+func (t *Table) writeRows(m Mirror, set func(key []byte, rec *wire.SnapshotRecord)) {
+	if len(t.changed.keys) == 0 {
+		return
+	}
+	at, kind := []byte{mirrorKey}, &wire.SnapshotRecord_Key{}
+	rec := &wire.SnapshotRecord{Kind: kind}
+	setRow := asRowVisitor(func(k *wire.KeyRow) bool {
+		kind.Key = k
+		set(at, rec)
+		return true
+	})
+	for _, key := range slices.Sorted(maps.Keys(t.changed.keys)) {
+		at = append(at[:1], key...)
+		r := t.changed.keys[key]
+		exists := r != row{}
+		if !exists {
+			r, exists = t.findRow(at[1:])
+		}
+		if exists {
+			setRow(r)
+		} else {
+			m.Delete(at)
+		}
+	}
+}
+
+// marshalRecord returns the bytes of a wire.SnapshotRecord with w.proto(). A busy writer is written after each entry with
+// all its kept answers, so they are copied as they are packed.
+func (w *writer) marshalRecord() []byte {
+	const writerField, answersField, userField = 4, 4, 5 // of SnapshotRecord, and of KeyWriter
+	const seqField, answerField = 1, 2                   // of KeyAnswered
+	b, _ := proto.Marshal(&wire.KeyWriter{Id: w.id, Ack: w.ack, Used: w.used})
+	var answered []byte
+	for _, seq := range slices.Sorted(maps.Keys(w.answers)) {
+		answered = protowire.AppendVarint(protowire.AppendTag(answered[:0], seqField, protowire.VarintType), seq)
+		answered = appendField(answered, answerField, w.answers[seq].packed)
+		b = appendField(b, answersField, answered)
+	}
+	if w.user != "" {
+		b = appendField(b, userField, []byte(w.user))
+	}
+	return appendField(nil, writerField, b)
+}
+
+func appendField(b []byte, number protowire.Number, value []byte) []byte {
+	return protowire.AppendBytes(protowire.AppendTag(b, number, protowire.BytesType), value)
 }
 
 func (t *Table) writeHistory(m Mirror, set func(key []byte, h *wire.KeyHistory)) {

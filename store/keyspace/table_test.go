@@ -480,7 +480,7 @@ func TestTableEqualsMap(t *testing.T) {
 
 type mapMirror map[string][]byte
 
-func (m mapMirror) Set(key, value []byte) { m[string(key)] = value }
+func (m mapMirror) Set(key, value []byte) { m[string(key)] = slices.Clone(value) }
 func (m mapMirror) Delete(key []byte)     { delete(m, string(key)) }
 func (m mapMirror) Scan(yield func(key, value []byte) bool) {
 	for _, key := range slices.Sorted(maps.Keys(m)) {
