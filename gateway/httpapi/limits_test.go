@@ -74,6 +74,22 @@ func TestLimits(t *testing.T) {
 		}
 		awaitMetric(t, "baton_http_requests_pending 0")
 	})
+	t.Run("saves on a socket", func(t *testing.T) {
+		b := c.backend(t)
+		socket := b.dialSocket(c.token)
+		var waiting []net.Conn
+		for range 2 {
+			waiting = append(waiting, b.dial("GET /v1/sessions/s/queries/wait", "\r\n"))
+		}
+		awaitMetric(t, "baton_http_requests_pending 2")
+		save := newMessage("POST /v1/logins/shop/save\nIdempotency-Key:1", `{"new_cookie":"first","value":""}`)
+		socket.expect(`429 {"code":"too_many"`, save)
+		for _, conn := range waiting {
+			rig.Must(t, conn.Close())
+		}
+		awaitMetric(t, "baton_http_requests_pending 0")
+		socket.expect("200", save)
+	})
 	t.Run("limits of a token", func(t *testing.T) {
 		b := c.backend(t).as(c.createToken(t, admin.APITokenRequest{Name: "blog", Limits: admin.TokenLimits{Sessions: 1, Bytes: 10_000}}))
 		b.expect("200", "PUT blog:1/keys/k?open", "1")

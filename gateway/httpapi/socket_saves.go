@@ -18,8 +18,9 @@ const (
 	// togetherBytesMax bounds the body of a save that shares its proposal. A larger one would take the others into the log's lane
 	// of large commands.
 	togetherBytesMax = 16 << 10
-	// togetherTimeoutMin leaves out an impatient save, because a group waits as long as its most patient save allows.
-	togetherTimeoutMin = time.Second
+	// togetherTimeoutSpread bounds how far the timeout of a save is from that of its group's first, because all wait as long as
+	// the most patient.
+	togetherTimeoutSpread = 100 * time.Millisecond
 	// togetherSavesMax bounds a group, of which the leader admits all saves before any counts in the wait for the log.
 	togetherSavesMax = 256
 )
@@ -36,7 +37,7 @@ type saveGroup struct {
 // takeSave adds a valid save to the group of its cell. It leaves out a save with a sequel, which needs two commits.
 func (c *shortcut) takeSave(q *socketRequest) bool {
 	isPlain := len(q.body) <= togetherBytesMax && utf8.Valid(q.body) && !strings.Contains(q.target, "?")
-	if !isPlain || q.timeout < togetherTimeoutMin || q.key != "" && !isIdempotencyKey(q.key) {
+	if !isPlain || q.key != "" && !isIdempotencyKey(q.key) {
 		return false
 	}
 	api := c.socket.api
@@ -45,7 +46,9 @@ func (c *shortcut) takeSave(q *socketRequest) bool {
 		return false
 	}
 	cell := api.cells.find(op.Req.GetSession())
-	i := slices.IndexFunc(c.saves, func(g *saveGroup) bool { return g.cell == cell && len(g.ops) < togetherSavesMax })
+	i := slices.IndexFunc(c.saves, func(g *saveGroup) bool {
+		return g.cell == cell && len(g.ops) < togetherSavesMax && (q.timeout-g.requests[0].timeout).Abs() <= togetherTimeoutSpread
+	})
 	if i < 0 {
 		i, c.saves = len(c.saves), append(c.saves, &saveGroup{cell: cell})
 	}
@@ -76,19 +79,13 @@ func (s *socket) startSaves(g *saveGroup) {
 	}
 }
 
-// commitSaves makes one attempt. A save that gets no result may still take effect, so it must not be sent back to HTTP as
+// commitSaves answers a group. A save that gets no result may still take effect, so it must not be sent back to HTTP as
 // unserved. It goes the ordinary way within the group's share, under the same idempotency key, and so takes effect once (P3).
 func (s *socket) commitSaves(g *saveGroup) {
 	var singly sync.WaitGroup
 	defer singly.Wait()
 	defer s.flush()
-	var timeout time.Duration
-	for _, q := range g.requests {
-		timeout = max(timeout, q.timeout)
-	}
-	ctx, cancel := context.WithTimeout(s.ctx, timeout)
-	defer cancel()
-	for i, res := range s.api.cfg.Logins.SaveTogether(ctx, g.ops) {
+	for i, res := range s.trySaves(g) {
 		switch q := g.requests[i]; {
 		case res.Outcome != "":
 			s.answerLogin(q, res)
@@ -100,6 +97,23 @@ func (s *socket) commitSaves(g *saveGroup) {
 			singly.Go(func() { s.send(s.serve(q)) })
 		}
 	}
+}
+
+// trySaves makes one attempt, during which the saves count among the token's pending requests. If they do not all fit, none has a
+// result, so that each meets that limit by itself.
+func (s *socket) trySaves(g *saveGroup) []loginop.Result {
+	u, timeout := admission.Usage{Count: len(g.requests)}, time.Duration(0)
+	for _, q := range g.requests {
+		u.Bytes += len(q.body)
+		timeout = max(timeout, q.timeout)
+	}
+	if s.api.pending.Reserve(s.token.Key(), u) != nil {
+		return make([]loginop.Result, len(g.ops))
+	}
+	defer s.api.pending.Release(s.token.Key(), u)
+	ctx, cancel := context.WithTimeout(s.ctx, timeout)
+	defer cancel()
+	return s.api.cfg.Logins.SaveTogether(ctx, g.ops)
 }
 
 // refuseSave queues an error, with the status and the headers that it has over HTTP.
