@@ -40,9 +40,17 @@ func TestPlainWriteIsDecodedByHand(t *testing.T) {
 
 func plainSave() *wire.Command {
 	return &wire.Command{Kind: &wire.Command_SaveLogin{SaveLogin: &wire.SaveLogin{
-		Session: "s", Record: &wire.KeyedCall{KeyHigh: 1, KeyLow: 2, Share: 3, Digest: 4}, Verifier: []byte("old"), NewVerifier: []byte("new"),
-		LoadedUser: "ada", User: "bob", Value: &wire.LoginValue{Data: []byte("data"), TtlUs: 5, DeadlineUs: 6}, Token: "t",
-		Fields: []*wire.Change{{Key: "a", Value: []byte("v")}, {Key: "b", Delete: true}}, ExactTtl: true, MayEvict: true,
+		Session:     "s",
+		Record:      &wire.KeyedCall{KeyHigh: 1, KeyLow: 2, Share: 3, Digest: 4},
+		Verifier:    []byte("old"),
+		NewVerifier: []byte("new"),
+		LoadedUser:  "ada",
+		User:        "bob",
+		Value:       &wire.LoginValue{Data: []byte("data"), TtlUs: 5, DeadlineUs: 6},
+		Token:       "t",
+		Fields:      []*wire.Change{{Key: "a", Value: []byte("v")}, {Key: "b", Delete: true}},
+		ExactTtl:    true,
+		MayEvict:    true,
 	}}}
 }
 

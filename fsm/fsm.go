@@ -103,12 +103,16 @@ func (f *FSM) applyLog(l *raft.Log, apply applyFunc) []*wire.Result {
 	if f.db != nil {
 		f.db.AwaitWriteBack() // before readers are locked out
 	}
-	results, events, keys := f.applyEntry(l.Index, e, func(s *store.Store, index uint64, e *wire.Entry) (results []*wire.Result, events []state.Event) {
-		// The measurement begins after the wait for readers, which a replay does not have.
-		work := f.measureWork(func() { results, events = apply(s, index, e) })
-		f.backlog.addEntry(len(l.Data), work)
-		return results, events
-	})
+	results, events, keys := f.applyEntry(
+		l.Index,
+		e,
+		func(s *store.Store, index uint64, e *wire.Entry) (results []*wire.Result, events []state.Event) {
+			// The measurement begins after the wait for readers, which a replay does not have.
+			work := f.measureWork(func() { results, events = apply(s, index, e) })
+			f.backlog.addEntry(len(l.Data), work)
+			return results, events
+		},
+	)
 	f.subs.notify(l.Index, events)
 	f.watchers.wake(f.store.PushedSessions(), events)
 	if len(keys) > 0 {

@@ -96,7 +96,10 @@ func loginID(login int) string {
 }
 
 func (p *replicaPair) newRecord(id string) *wire.KeyedCall {
-	return wire.NewKeyedCall(id, &wire.NodeCall{Key: fmt.Sprint(p.rng.Uint64()), Caller: &wire.ExternalCaller{Credential: "shop", Backend: true}})
+	return wire.NewKeyedCall(
+		id,
+		&wire.NodeCall{Key: fmt.Sprint(p.rng.Uint64()), Caller: &wire.ExternalCaller{Credential: "shop", Backend: true}},
+	)
 }
 
 func saveCommand(save *wire.SaveLogin) *wire.Command {
@@ -179,7 +182,11 @@ func (p *replicaPair) randomCommand() *wire.Command {
 func TestSummariesChangeNoResult(t *testing.T) {
 	for seed := range uint64(4) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
-			p := newReplicaPair(t, seed, database.Config{CacheBytes: 256 << 10, ChangedBytes: 32 << 10 << seed, SummaryBytes: 2 << 10 << seed})
+			p := newReplicaPair(
+				t,
+				seed,
+				database.Config{CacheBytes: 256 << 10, ChangedBytes: 32 << 10 << seed, SummaryBytes: 2 << 10 << seed},
+			)
 			var sent []*wire.Command
 			for range 600 {
 				p.timeUS += uint64(oneOf(p.rng, 0, time.Second, 20*time.Second).Microseconds())
@@ -220,7 +227,11 @@ func TestSummaryEndsWithItsLogin(t *testing.T) {
 			if name == "on disk" {
 				takeSnapshot(t, p.summarized)
 			}
-			p.apply(&wire.Command{Kind: &wire.Command_EndLogin{EndLogin: &wire.EndLogin{Session: id, Record: p.newRecord(id), Verifier: verifier}}})
+			p.apply(
+				&wire.Command{
+					Kind: &wire.Command_EndLogin{EndLogin: &wire.EndLogin{Session: id, Record: p.newRecord(id), Verifier: verifier}},
+				},
+			)
 			late := p.apply(saveCommand(&wire.SaveLogin{Session: id, Record: p.newRecord(id), Verifier: verifier, Value: value}))
 			if outcome := late[0].GetReply().GetCode(); outcome != wire.LoginEnded {
 				t.Errorf("a save after the logout has the outcome %v", outcome)

@@ -115,7 +115,11 @@ func (e *etcdSide) readLogWrites(ctx context.Context) (harness.Figures, error) {
 		if err != nil {
 			return nil, err
 		}
-		n, err := sumMetrics(bytes.NewReader(text), "etcd_disk_wal_fsync_duration_seconds_count", "etcd_disk_backend_commit_duration_seconds_count")
+		n, err := sumMetrics(
+			bytes.NewReader(text),
+			"etcd_disk_wal_fsync_duration_seconds_count",
+			"etcd_disk_backend_commit_duration_seconds_count",
+		)
 		if err != nil {
 			return nil, err
 		}

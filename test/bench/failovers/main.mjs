@@ -56,6 +56,7 @@ const results = resolve(flags.dir, 'results.jsonl')
 mkdirSync(flags.dir, { recursive: true })
 writeFileSync(results, '')
 for (let run = 0; run < positive('runs'); run++) {
-  for (const store of choose('stores', stores)) appendFileSync(results, runCluster({ ...options, store, idle: run === 0 }))
+  for (const store of choose('stores', stores))
+    appendFileSync(results, runCluster({ ...options, store, idle: run === 0 }))
 }
 spawnSync(process.execPath, [here('report.mjs'), results, resolve(flags.dir, 'failovers.svg')], { stdio: 'inherit' })
