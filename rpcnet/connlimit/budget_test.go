@@ -306,3 +306,30 @@ func TestEqualSessionsTakeTurns(t *testing.T) {
 		b.wantEvicted(t, "0")
 	})
 }
+
+// watchedClock calls a function whenever it is read.
+type watchedClock struct {
+	env.OSClock
+	onRead func()
+}
+
+func (c watchedClock) Now() time.Duration {
+	c.onRead()
+	return 0
+}
+
+// What a connection receives while it changes its pool must be counted too.
+func TestHoldingIsCountedWhileItMoves(t *testing.T) {
+	withBudget(t, 0, func(t *testing.T, b *testBudget) {
+		h, _ := b.Add(Conn{Address: "a", Bytes: connBytes, Evict: func() {}})
+		var seen []bool
+		b.clock = watchedClock{onRead: func() { seen = append(seen, h.IsCounted()) }} // a move reads the clock
+		if !h.SetAddress("b") || len(seen) == 0 || slices.Contains(seen, false) {
+			t.Errorf("during its move, the holding was counted: %v", seen)
+		}
+		h.Exempt()
+		if h.IsCounted() {
+			t.Error("an exempt holding is counted")
+		}
+	})
+}

@@ -27,7 +27,9 @@ type Holding struct {
 	bytes atomic.Int64
 	// These are written under Budget.mu.
 	counted atomic.Int64         // the value of bytes that the pool has counted
-	pool    atomic.Pointer[pool] // nil if the holding is exempt or released
+	pool    atomic.Pointer[pool] // nil if the holding is exempt or released, and while it moves
+	// isCounted stays set while the holding moves between pools, for those who look without the lock.
+	isCounted atomic.Bool
 
 	// Budget.mu guards the rest.
 	holder
@@ -44,13 +46,13 @@ func (h *Holding) AddPart(bytes int, evict func()) (part *Holding, ok bool) {
 	}
 	part = &Holding{budget: h.budget, parent: h, evict: evict}
 	part.bytes.Store(int64(bytes))
-	p := h.pool.Load()
-	if p == nil {
+	if !h.IsCounted() {
 		return part, true
 	}
 	h.budget.mu.Lock()
 	defer h.budget.mu.Unlock()
-	if p = h.pool.Load(); p == nil {
+	p := h.pool.Load()
+	if p == nil {
 		return part, true
 	}
 	return part, !h.isEvicted && part.moveTo(p, h.holder, p.limits.Bytes)
@@ -63,7 +65,7 @@ func (h *Holding) Grow(bytes int) {
 		return
 	}
 	uncounted := h.bytes.Add(int64(bytes)) - h.counted.Load()
-	if max(uncounted, -uncounted) < slackBytes || h.pool.Load() == nil {
+	if max(uncounted, -uncounted) < slackBytes || !h.IsCounted() {
 		return
 	}
 	h.budget.mu.Lock()
@@ -137,14 +139,14 @@ func (h *Holding) LogIn(g *wire.Grant) bool {
 // Exempt stops counting h, and its connection too if that is unauthenticated. It is for back ends and nodes, which have limits
 // of their own.
 func (h *Holding) Exempt() {
-	if h == nil || h.pool.Load() == nil {
+	if !h.IsCounted() {
 		return
 	}
 	h.budget.mu.Lock()
 	defer h.budget.mu.Unlock()
-	h.leavePool()
+	h.stopCounting()
 	if h.parent.IsUnauthenticated() {
-		h.parent.leavePool()
+		h.parent.stopCounting()
 	}
 }
 
@@ -156,7 +158,7 @@ func (h *Holding) Release() {
 	h.budget.mu.Lock()
 	defer h.budget.mu.Unlock()
 	h.isReleased = true
-	h.leavePool()
+	h.stopCounting()
 }
 
 // IsUnauthenticated reports whether h is in the unauthenticated pool.
@@ -165,7 +167,7 @@ func (h *Holding) IsUnauthenticated() bool {
 }
 
 // IsCounted reports whether h is in any pool.
-func (h *Holding) IsCounted() bool { return h != nil && h.pool.Load() != nil }
+func (h *Holding) IsCounted() bool { return h != nil && h.isCounted.Load() }
 
 // moveTo puts h into a pool, if that then holds at most limit bytes. Otherwise it reports false. Budget.mu is held.
 func (h *Holding) moveTo(p *pool, who holder, limit int) bool {
@@ -187,6 +189,7 @@ func (h *Holding) moveTo(p *pool, who holder, limit int) bool {
 	h.holder = who
 	h.since = now
 	p.add(h)
+	h.isCounted.Store(true)
 	return true
 }
 
@@ -195,6 +198,12 @@ func (h *Holding) leavePool() {
 	if p := h.pool.Load(); p != nil {
 		p.remove(h)
 	}
+}
+
+// stopCounting is leavePool for a holding that enters no other pool. Budget.mu is held.
+func (h *Holding) stopCounting() {
+	h.leavePool()
+	h.isCounted.Store(false)
 }
 
 // Gauge is the size of one buffer within a Holding. The zero value is empty. It is not safe for concurrent use.
