@@ -51,6 +51,7 @@ func onRealFiles(t *testing.T, image string, play func(s *stage)) {
 			time.Sleep(time.Hour) // until after the crash
 			for _, m := range w.machines {
 				w.net.crash(m.ip, false)
+				adoptFiles(t, filepath.Join(w.dir, m.name))
 			}
 		}
 		s := &stage{world: w, admin: w.admin()}
@@ -65,6 +66,15 @@ func onRealFiles(t *testing.T, image string, play func(s *stage)) {
 		}()
 		play(s)
 	})
+}
+
+// adoptFiles makes a copied directory count as its node's own files. A copy would vote only if all voters answered.
+func adoptFiles(t *testing.T, dir string) {
+	lock, err := datadir.LockDir(dir)
+	rig.Must(t, err)
+	rig.Must(t, lock.RecordPlace())
+	rig.Must(t, lock.ConfirmCaughtUp())
+	rig.Must(t, lock.Close())
 }
 
 func copyFiles(to, from string) error {
