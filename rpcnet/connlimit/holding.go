@@ -28,7 +28,8 @@ type Holding struct {
 	// These are written under Budget.mu.
 	counted atomic.Int64         // the value of bytes that the pool has counted
 	pool    atomic.Pointer[pool] // nil if the holding is exempt or released, and while it moves
-	// isCounted stays set while the holding moves between pools, for those who look without the lock.
+	// isCounted is false if the holding is exempt or released. Unlike pool, it does not change during a move between
+	// pools, so it may be read without Budget.mu.
 	isCounted atomic.Bool
 
 	// Budget.mu guards the rest.
@@ -200,7 +201,7 @@ func (h *Holding) leavePool() {
 	}
 }
 
-// stopCounting is leavePool for a holding that enters no other pool. Budget.mu is held.
+// stopCounting takes h out of its pool because h is exempt or released. Budget.mu is held.
 func (h *Holding) stopCounting() {
 	h.leavePool()
 	h.isCounted.Store(false)

@@ -35,7 +35,7 @@ const (
 // the last call. The other fields describe the history and the quotas as the mirror has them. The methods do nothing on
 // a nil pointer, which a table without a mirror has.
 type changes struct {
-	// keys holds the present row of each key, or the zero row if it must be looked up.
+	// keys maps each changed key to its latest row. After a removal it has the zero row, and WriteChanges asks the table.
 	keys    map[string]row
 	writers map[uint64]bool
 	// firstRemoval and endRemoval delimit the remembered deletions of keys that the mirror has: those with numbers in
@@ -51,7 +51,7 @@ func (c *changes) noteInserted(r row) {
 	}
 }
 
-// noteRemoved leaves the key to be looked up, because an undone FLUSHALL brings rows back without a note.
+// noteRemoved marks a key as changed, but not as deleted: undoing a FLUSHALL restores its row without a call of noteInserted.
 func (c *changes) noteRemoved(r row) bool {
 	if c != nil {
 		c.keys[keyOf(r.rec)] = row{}
@@ -112,7 +112,7 @@ func (t *Table) LoadRecord(rec *wire.SnapshotRecord) bool {
 func (t *Table) WriteChanges(m Mirror) {
 	c := t.changed
 	set := func(key []byte, rec *wire.SnapshotRecord) {
-		// Only invalid UTF-8 could fail, and the only string has passed through the log.
+		// Marshalling fails only for a string that is not UTF-8. A record's only string comes from the log, which refuses those.
 		t.scratch, _ = proto.MarshalOptions{}.MarshalAppend(t.scratch[:0], rec)
 		m.Set(key, t.scratch)
 	}
@@ -166,8 +166,8 @@ func (t *Table) writeRows(m Mirror, set func(key []byte, rec *wire.SnapshotRecor
 	}
 }
 
-// marshalRecord returns the bytes of a wire.SnapshotRecord with w.proto(). A busy writer is written after each entry with
-// all its kept answers, so they are copied as they are packed.
+// marshalRecord returns the bytes of a wire.SnapshotRecord with w.proto(). A busy writer is stored again after each entry,
+// so marshalRecord copies the encoded answers instead of decoding them and encoding them again.
 func (w *writer) marshalRecord() []byte {
 	const writerField, answersField, userField = 4, 4, 5 // of SnapshotRecord, and of KeyWriter
 	const seqField, answerField = 1, 2                   // of KeyAnswered
