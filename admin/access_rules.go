@@ -4,7 +4,7 @@ package admin
 //
 //	auth             tokens (the default), anyone, or the keys of JSON Web Tokens: PEM text, or the URL of a key set
 //	auth-issuer      the claim iss that a token must have
-//	auth-audience    the claim aud that a token must have
+//	auth-audience    the names of which a token's claim aud must have one; without any, a token must lack that claim
 //	auth-user-claim  the claim that names the user; by default sub
 //	web-origins      the origins from which browsers may connect, such as https://app.example.com, https://*.example.com or *
 //	trusted-proxies  the addresses or networks whose header X-Forwarded-For is believed

@@ -23,8 +23,14 @@ func (st *Status) Advice() (out []string) {
 			fmt.Sprintf("%d sessions have no owner, because no active node can read their state version: start a build that can", n),
 		)
 	}
+	for _, former := range st.Backup.Former {
+		out = append(out, former.Advice())
+	}
 	if st.DeadLetters > 0 {
-		out = append(out, fmt.Sprintf("messages that cannot return: %d; see baton session dead-letters", st.DeadLetters))
+		out = append(
+			out,
+			fmt.Sprintf("messages that cannot return, and tasks of deleted sessions: %d; see baton session dead-letters", st.DeadLetters),
+		)
 	}
 	if st.FailedWork > 0 {
 		out = append(out, fmt.Sprintf("failed work, held tasks included: %d; see baton session list --failures", st.FailedWork))
@@ -168,7 +174,13 @@ func setAsideAdvice(node, dir string) string {
 	return fmt.Sprintf("%s had damaged files, and has replaced them: check its disk, then delete %s", node, dir)
 }
 
+// PlainPortsRemedy says what to do about NodeStatus.PlainPorts.
+const PlainPortsRemedy = "give the port a certificate, or start the node with --allow-plaintext if you trust the network"
+
 func (n NodeStatus) settingsAdvice() (out []string) {
+	if names := strings.Join(n.PlainPorts, " and "); names != "" {
+		out = append(out, n.Name+" may not serve other machines without TLS ("+names+"): "+PlainPortsRemedy)
+	}
 	if names := strings.Join(n.DifferingSettings, ", "); names != "" {
 		out = append(out, n.Name+" follows the cluster, not its own --set, for "+names+": correct that flag, or use baton settings set")
 	}

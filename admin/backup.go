@@ -56,6 +56,8 @@ type BackupStatus struct {
 	LastGap time.Time `json:"last_gap,omitzero"`
 	// Chains has an element for each cell whose leader has responded; see [Status.HasAllChains].
 	Chains []ChainStatus `json:"chains,omitempty"`
+	// Former lists the other chains at the target, as the leaders have last seen them.
+	Former []FormerBackup `json:"former,omitempty"`
 	// Unreachable lists the nodes that could not write the backup if they were the leader.
 	Unreachable []TargetProblem `json:"unreachable,omitempty"`
 }

@@ -19,6 +19,8 @@ type BackupPolicy struct {
 	SSEKey string `json:"sse_key,omitempty"`
 	// EncryptTo holds up to 8 public keys. They also encrypt the result of [Client.SaveSnapshot]. Empty: no encryption.
 	EncryptTo []string `json:"encrypt_to"`
+	// AllowsPlaintext is set if an operator has chosen to have no key. Without a key or that choice, no target is accepted.
+	AllowsPlaintext bool `json:"allows_plaintext,omitempty"`
 	// IntervalUS is the time between two uploads of the log, from a second to a minute.
 	IntervalUS int64 `json:"interval_us"`
 	// RetainUS is how long each moment can be restored, at least a minute. 0: for ever.

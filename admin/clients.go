@@ -63,8 +63,11 @@ type DisconnectRequest struct {
 	Site string `json:"site,omitempty"`
 	// LifeUS is how long the revocation is kept, in microseconds. 0: until it is lifted. It need
 	// not outlast the clients' credentials.
-	LifeUS int64  `json:"life_us,omitempty"`
-	By     string `json:"by,omitempty"`
+	LifeUS int64 `json:"life_us,omitempty"`
+	// IssuedUS, if set, repeats a revocation of Identity in all sessions that was made at this Unix time in microseconds. It covers
+	// only the credentials that were issued up to then, and ends no login.
+	IssuedUS int64  `json:"issued_us,omitempty"`
+	By       string `json:"by,omitempty"`
 }
 
 // Disconnected is the result of Disconnect.

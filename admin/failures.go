@@ -100,6 +100,10 @@ type DeadLetter struct {
 	Method string `json:"method"`
 	Code   string `json:"code"` // why it has had no effect
 	Bytes  int    `json:"bytes"`
+	User   string `json:"user,omitempty"` // whose call has caused it
+	// IdempotencyKey is set if the letter stands for a task that had begun when its session, From, ended. Method is the
+	// task's name. Such a letter cannot be sent again.
+	IdempotencyKey string `json:"idempotency_key,omitempty"`
 }
 
 // DeadLettersPage is the most dead letters in one response.

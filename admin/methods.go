@@ -27,24 +27,26 @@ const CellPathPrefix = "/cells/"
 
 // The cluster as a whole.
 var (
-	MethodStatus             = Method[struct{}, Status]{Path: "/v1/status", Access: Inspects}
-	MethodAudit              = Method[AuditRequest, []NodeAudit]{Path: "/v1/audit", Access: Changes}
-	MethodErase              = Method[struct{}, []CellErasure]{Path: "/v1/erase", Access: Changes}
-	MethodVerify             = Method[struct{}, Verdict]{Path: "/v1/verify", Access: Inspects}
-	MethodOwnershipIntervals = Method[struct{}, []OwnershipInterval]{Path: "/v1/ownership-intervals", Access: Inspects}
-	MethodFailovers          = Method[struct{}, []Failover]{Path: "/v1/failovers", Access: Inspects, Leader: true}
-	MethodLimits             = Method[struct{}, Limits]{Path: "/v1/limits", Access: Inspects}
-	MethodFinalizeUpgrade    = Method[struct{}, Upgrade]{Path: "/v1/upgrade/finalize", Access: Changes, Leader: true}
-	MethodDecideTimeJump     = Method[TimeJumpDecision, TimeJumpOutcome]{Path: "/v1/time-jump/decide", Access: Changes, Leader: true}
-	MethodSetLimits          = Method[LimitsChange, Limits]{Path: "/v1/limits/set", Access: Changes, Leader: true}
-	MethodDebug              = Method[struct{}, Debug]{Path: "/v1/debug", Access: ReadsData}
-	MethodTop                = Method[TopRequest, Top]{Path: "/v1/top", Access: Inspects}
-	MethodReport             = Method[ReportRequest, Report]{Path: "/v1/report", Access: Inspects}
-	MethodBackup             = Method[struct{}, io.Reader]{Path: "/v1/backup", Access: BacksUp}
-	MethodBackupPolicy       = Method[struct{}, BackupPolicy]{Path: "/v1/backup/policy", Access: Inspects}
-	MethodRequestBase        = Method[struct{}, BaseRequest]{Path: "/v1/backup/base", Access: Changes, Leader: true}
-	MethodResumeBackup       = Method[struct{}, BaseRequest]{Path: "/v1/backup/resume", Access: Changes, Leader: true}
-	MethodSetBackupPolicy    = Method[BackupPolicyChange, BackupPolicy]{Path: "/v1/backup/policy/set", Access: Changes, Leader: true}
+	MethodStatus              = Method[struct{}, Status]{Path: "/v1/status", Access: Inspects}
+	MethodAudit               = Method[AuditRequest, []NodeAudit]{Path: "/v1/audit", Access: Changes}
+	MethodErase               = Method[struct{}, []CellErasure]{Path: "/v1/erase", Access: Changes}
+	MethodVerify              = Method[struct{}, Verdict]{Path: "/v1/verify", Access: Inspects}
+	MethodOwnershipIntervals  = Method[struct{}, []OwnershipInterval]{Path: "/v1/ownership-intervals", Access: Inspects}
+	MethodFailovers           = Method[struct{}, []Failover]{Path: "/v1/failovers", Access: Inspects, Leader: true}
+	MethodLimits              = Method[struct{}, Limits]{Path: "/v1/limits", Access: Inspects}
+	MethodFinalizeUpgrade     = Method[struct{}, Upgrade]{Path: "/v1/upgrade/finalize", Access: Changes, Leader: true}
+	MethodDecideTimeJump      = Method[TimeJumpDecision, TimeJumpOutcome]{Path: "/v1/time-jump/decide", Access: Changes, Leader: true}
+	MethodSetLimits           = Method[LimitsChange, Limits]{Path: "/v1/limits/set", Access: Changes, Leader: true}
+	MethodDebug               = Method[struct{}, Debug]{Path: "/v1/debug", Access: ReadsData}
+	MethodTop                 = Method[TopRequest, Top]{Path: "/v1/top", Access: Inspects}
+	MethodReport              = Method[ReportRequest, Report]{Path: "/v1/report", Access: Inspects}
+	MethodBackup              = Method[struct{}, io.Reader]{Path: "/v1/backup", Access: BacksUp}
+	MethodBackupPolicy        = Method[struct{}, BackupPolicy]{Path: "/v1/backup/policy", Access: Inspects}
+	MethodRequestBase         = Method[struct{}, BaseRequest]{Path: "/v1/backup/base", Access: Changes, Leader: true}
+	MethodFormerBackups       = Method[struct{}, []FormerBackup]{Path: "/v1/backup/former", Access: Inspects, Leader: true}
+	MethodDeleteFormerBackups = Method[DeleteBackupRequest, []FormerBackup]{Path: "/v1/backup/former/delete", Access: Changes, Leader: true}
+	MethodResumeBackup        = Method[struct{}, BaseRequest]{Path: "/v1/backup/resume", Access: Changes, Leader: true}
+	MethodSetBackupPolicy     = Method[BackupPolicyChange, BackupPolicy]{Path: "/v1/backup/policy/set", Access: Changes, Leader: true}
 )
 
 // Sessions.

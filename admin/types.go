@@ -164,6 +164,12 @@ type NodeStatus struct {
 	Apps int `json:"apps,omitempty"`
 	// AppPrefixes lists the prefixes of the session ids that these apps serve, such as "cart:".
 	AppPrefixes []string `json:"app_prefixes,omitempty"`
+	// PlainPorts names the ports, "web" or "Redis", that listen for other machines without TLS, although the operator has not
+	// allowed that. Once the upgrade from release 0.7 is final, they refuse those machines.
+	PlainPorts []string `json:"plain_ports,omitempty"`
+	// StrayAudience has the claim aud of a token that the node has accepted although no audience is set. It is empty once
+	// that upgrade is final, because such tokens are then refused.
+	StrayAudience string `json:"stray_audience,omitempty"`
 	// DifferingSettings names the settings for which the node was started with another value than the cluster has. The
 	// node follows the cluster.
 	DifferingSettings []string `json:"differing_settings,omitempty"`

@@ -26,7 +26,7 @@ func newClonedNode(t *testing.T) clonedNode {
 	t.Chdir(t.TempDir())
 	c := clonedNode{t, newMachine(t)}
 	m, stop := c.start("original")
-	m.expect(t, exitOK, "settings set backup-interval=1s backup-to="+c.path("backups"))
+	m.expect(t, exitOK, "settings set backup-interval=1s backup-encrypt-to=none backup-to="+c.path("backups"))
 	m.expect(t, exitOK, "session open --id cart")
 	m.expect(t, exitOK, "session put cart name Lovelace")
 	stop()

@@ -37,7 +37,7 @@ func TestContinuousBackup(t *testing.T) {
 	m.expect(t, exitUsage, "settings set backup-to=backups", "absolute")
 	m.expect(t, exitUsage, "settings set backup-encrypt-to=")
 	m.expect(t, exitRefused, "settings set backup-interval=1h", "from 1s to 1m")
-	m.expect(t, exitRefused, "settings set backup-to=/dev/null/backups", "cannot use the target")
+	m.expect(t, exitRefused, "settings set backup-encrypt-to=none backup-to=/dev/null/backups", "cannot use the target")
 	m.expect(t, exitOK, "settings set backup-interval=1s backup-retain=30d backup-to="+dir+" backup-encrypt-to="+public, "30d", public)
 	m.expect(t, exitOK, "snapshot save b.snap", "encrypted by the nodes")
 	m.await(t, "status", "encrypted backups every 1s", "no write is waiting")
@@ -91,8 +91,13 @@ func TestDamagedBackup(t *testing.T) {
 	m.expect(t, exitRefused, "snapshot base", "uploads no backups")
 	rig.Must(t, os.MkdirAll("taken", 0o700))
 	rig.Must(t, os.WriteFile("taken/baton-mark.0123456789abcdef", nil, 0o600))
-	m.expect(t, exitRefused, "settings set backup-to="+filepath.Join(filepath.Dir(dir), "taken"), "its own directory")
-	m.expect(t, exitOK, "settings set backup-interval=1s backup-to="+dir)
+	m.expect(
+		t,
+		exitRefused,
+		"settings set backup-encrypt-to=none backup-to="+filepath.Join(filepath.Dir(dir), "taken"),
+		"its own directory",
+	)
+	m.expect(t, exitOK, "settings set backup-interval=1s backup-encrypt-to=none backup-to="+dir)
 	m.await(t, "status", "no write is waiting", "the oldest moment that can be restored")
 
 	bases, _ := filepath.Glob("backups/*.snap")
@@ -112,7 +117,7 @@ func TestRestoreWhileTheTargetFails(t *testing.T) {
 	m.expect(t, exitOK, "snapshot keygen key")
 	m.expect(t, exitOK, "session open --id cart")
 	m.expect(t, exitOK, "snapshot save b.snap")
-	m.expect(t, exitOK, "settings set backup-interval=1s backup-to="+dir)
+	m.expect(t, exitOK, "settings set backup-interval=1s backup-encrypt-to=none backup-to="+dir)
 	m.await(t, "status", "no write is waiting")
 	rig.Must(t, os.Rename(dir, "away"))
 	rig.Must(t, os.Mkdir(dir, 0o700)) // as after an unmount

@@ -29,6 +29,8 @@ type console struct {
 	// command line, which cobra reports in the same way.
 	ran  bool
 	logs bool // Stderr carries a server's log
+	// isWatched is set if a server's Stdout is a terminal, and so no log.
+	isWatched bool
 }
 
 // globals are the flags that every command has.
@@ -135,7 +137,7 @@ func formatLogAttr(_ []string, a slog.Attr) slog.Attr {
 // the process when its reader hangs or has exited.
 func (con *console) newServerLog(level slog.Level) *slog.Logger {
 	signal.Ignore(syscall.SIGPIPE)
-	con.logs = true
+	con.logs, con.isWatched = true, isDevice(con.Stdout)
 	log := slog.New(steady.Handler(con.newLog(level).Handler()))
 	con.Stdout, con.Stderr = steady.Writer(con.Stdout), steady.Writer(con.Stderr)
 	return log
@@ -150,6 +152,11 @@ func (con *console) supportsColor(w io.Writer) bool {
 }
 
 func isTerminal(file any) bool {
+	term, ok := os.LookupEnv("TERM")
+	return ok && term != "dumb" && isDevice(file)
+}
+
+func isDevice(file any) bool {
 	if o, ok := file.(*output); ok {
 		file = o.Writer
 	}
@@ -158,11 +165,7 @@ func isTerminal(file any) bool {
 		return false
 	}
 	info, err := f.Stat()
-	if err != nil || info.Mode()&os.ModeCharDevice == 0 {
-		return false
-	}
-	term, ok := os.LookupEnv("TERM")
-	return ok && term != "dumb"
+	return err == nil && info.Mode()&os.ModeCharDevice != 0
 }
 
 // colorize wraps text in the ANSI color code ansi, if w supports color.

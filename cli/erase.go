@@ -27,6 +27,8 @@ type erasureJSON struct {
 	Complete bool                    `json:"complete"`
 	Nodes    []admin.ErasureProgress `json:"nodes"`
 	Remains  []string                `json:"remains"`
+	// FormerBackups keep the data, so the erasure is not complete while there are any.
+	FormerBackups []admin.FormerBackup `json:"former_backups,omitempty"`
 }
 
 // incompleteErasure is the error of an erasure that is not done on these nodes.
@@ -93,15 +95,25 @@ func runErase(ctx context.Context, con *console, a *admin.Client) error {
 			out.Remains = append(out.Remains, fmt.Sprintf("the files that %s has set aside, until you delete %s", n.Node, dir))
 		}
 	}
-	out.Complete = len(missing) == 0
+	var obstacles []string
+	if out.FormerBackups, err = a.FormerBackups(ctx); err != nil {
+		obstacles = append(obstacles, "the target of the backups may have former backups, and cannot be read: "+err.Error())
+	}
+	for _, former := range out.FormerBackups {
+		obstacles = append(obstacles, former.Advice())
+	}
+	out.Complete = len(missing) == 0 && len(obstacles) == 0
 	out.Remains = append(out.Remains, eraseRemains...)
 	con.print(out, func(w io.Writer) {
 		for _, n := range nodes {
 			fmt.Fprintf(w, "%s: %s\n", n.Node, describeErasure(n))
 		}
 		fmt.Fprintf(w, "\nWhat remains:\n  %s\n", strings.Join(out.Remains, "\n  "))
+		if len(obstacles) > 0 {
+			fmt.Fprintf(w, "\nThe erasure is NOT complete:\n  %s\n", strings.Join(obstacles, "\n  "))
+		}
 	})
-	if !out.Complete {
+	if len(missing) > 0 {
 		return markPrintedIf(con.global.json, missing)
 	}
 	return nil

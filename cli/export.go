@@ -10,8 +10,8 @@ import (
 )
 
 // notCarried says what does not survive an export and its import.
-const notCarried = "Export and import do not carry logins, secrets, tokens, revocations, settings, Redis keys, members,\n" +
-	"streams, messages, pushes, idempotency keys, or the checkpoints, outputs and results of tasks."
+const notCarried = "Export and import do not carry logins, secrets, tokens, settings, Redis keys, members,\n" +
+	"streams, messages, pushes, the recorded replies of calls, or the checkpoints, outputs and results of tasks."
 
 func newExportCmd(con *console) *cobra.Command {
 	c := sessionSource{con: con, command: "baton export"}

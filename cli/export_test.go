@@ -58,7 +58,7 @@ func shopFlags(t *testing.T) []string { return append(localBackupFlags(t), "--se
 func localBackupFlags(t *testing.T) []string {
 	dir, err := filepath.Abs("backups")
 	rig.Must(t, err)
-	return []string{"--set=target-voters=1,backup-interval=1s,backup-to=" + dir}
+	return []string{"--set=target-voters=1,backup-interval=1s,backup-encrypt-to=none,backup-to=" + dir}
 }
 
 func startShop(t *testing.T, mux *handlers.Mux) shop {

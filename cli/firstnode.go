@@ -47,7 +47,7 @@ type joinCommandJSON struct {
 }
 
 // printJoinCommand prints the command with which further machines join, if the cluster has fewer
-// nodes than it should have voters. The command's token admits exactly the missing nodes. Under systemd it creates no token.
+// nodes than it should have voters. The command's token admits exactly the missing nodes. Without a terminal it creates no token.
 func printJoinCommand(ctx context.Context, con *console, s startFlags, node *server.Node) {
 	cluster := clusterFlags{addrs: []string{node.MgmtAddr()}, pki: s.pki, timeout: defaultTimeout}
 	err := cluster.callAdmin(ctx, func(ctx context.Context, a *admin.Client) error {
@@ -62,7 +62,7 @@ func printJoinCommand(ctx context.Context, con *console, s startFlags, node *ser
 		if err != nil || missing <= 0 {
 			return err
 		}
-		if journal, _ := con.Env("JOURNAL_STREAM"); journal != "" && !isTerminal(con.Stdout) { // many people may read the journal
+		if !con.isWatched { // many people may read a log
 			con.logf("to add further nodes, run `baton token create --role join --nodes %d` on this machine", missing)
 			return nil
 		}

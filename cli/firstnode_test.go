@@ -39,6 +39,11 @@ func (m machine) startWith(t *testing.T, mux *handlers.Mux, args ...string) (out
 	if err != nil {
 		t.Fatal(err)
 	}
+	return m.startWithOutput(t, mux, r, w, args...)
+}
+
+// startWithOutput is startWith for a program that writes to w, which r reads.
+func (m machine) startWithOutput(t *testing.T, mux *handlers.Mux, r, w *os.File, args ...string) (out *json.Decoder, stop func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup
 	running.Go(func() {
@@ -63,14 +68,13 @@ func nextField(t *testing.T, out *json.Decoder, field string) string {
 	return text
 }
 
-// TestFirstCluster: the command that the first node prints admits two nodes, and no third. Commands
+// TestFirstCluster: a token for two nodes admits no third. Commands
 // on each machine need no flags, and a machine that has joined can issue certificates. A wiped node gets its name back.
 func TestFirstCluster(t *testing.T) {
 	first := newMachine(t)
 	out, stopFirst := first.start(t, "--init", "--name", "n1", "--profile", "local")
-	nextField(t, out, "mgmt_addr")
-	words := strings.Fields(nextField(t, out, "join_command"))
-	variable, token, _ := strings.Cut(words[0], "=")
+	joinFlags := []string{"--join", nextField(t, out, "mgmt_addr"), "--profile", "local"}
+	token, _ := runBaton(first, "", "token", "create", "--role", "join", "--nodes", "2", "--json").fields(t)["token"].(string)
 	r := runBaton(first, "", "status", "--wait-healthy", "60s", "--nodes", "1", "--json")
 	if r.code != exitOK || r.fields(t)["nodes_missing"] != 2.0 {
 		t.Fatalf("status of one node: %+v", r)
@@ -82,8 +86,8 @@ func TestFirstCluster(t *testing.T) {
 	stops := map[string]func(){}
 	join := func(args ...string) (machine, *json.Decoder) {
 		m := newMachine(t)
-		m[variable] = token
-		out, stop := m.start(t, slices.Concat(words[3:], args)...)
+		m["BATON_JOIN_TOKEN"] = token
+		out, stop := m.start(t, slices.Concat(joinFlags, args)...)
 		stops[args[1]] = stop
 		return m, out
 	}
@@ -188,7 +192,7 @@ func TestVoterNames(t *testing.T) {
 	}
 }
 
-// TestFirstStart: status waits for a node that has no certificates yet, and only the first start prints a join token.
+// TestFirstStart: status waits for a node that has no certificates yet, and a log gets no join token.
 func TestFirstStart(t *testing.T) {
 	m := newMachine(t)
 	m.expect(t, exitFailed, "status --wait-healthy 1ms", "no node has started")
@@ -197,26 +201,31 @@ func TestFirstStart(t *testing.T) {
 	flags := []string{"--init", "--name", "n1", "--profile", "local"}
 	out, stop := m.start(t, flags...)
 	nextField(t, out, "mgmt_addr")
-	nextField(t, out, "join_command")
 	if r := <-waited; r.code != exitOK {
 		t.Fatalf("status during the first start: %+v", r)
 	}
 	stop()
+	if out.More() {
+		t.Errorf("the node has printed %s", nextField(t, out, "join_command"))
+	}
 
 	out, stop = m.start(t, flags...)
 	nextField(t, out, "mgmt_addr")
 	m.expect(t, exitOK, "status --wait-healthy 60s --nodes 1", "target-voters=1")
 	m.expect(t, exitOK, "settings set target-voters=1")
 	m.expect(t, exitOK, "status --wait-healthy 60s")
-	stop()
-	if out.More() {
-		t.Errorf("a restart has printed %s", nextField(t, out, "join_command"))
-	}
 }
 
 func TestStopUploadsTheLastWrites(t *testing.T) {
 	dir := t.TempDir()
-	m, stop := startForCommands(t, newMachine(t), "--init", "--name=n1", "--profile=local", "--set=backup-interval=1m,backup-to="+dir)
+	m, stop := startForCommands(
+		t,
+		newMachine(t),
+		"--init",
+		"--name=n1",
+		"--profile=local",
+		"--set=backup-interval=1m,backup-encrypt-to=none,backup-to="+dir,
+	)
 	delete(m, "BATON_BACKUP_KEY_FILE")
 	m.await(t, "status", "the oldest moment")
 	m.expect(t, exitOK, "session open --id cart")

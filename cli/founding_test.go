@@ -38,7 +38,7 @@ func TestInitBesideALivingCluster(t *testing.T) {
 			t.Errorf("%+v", r)
 		}
 	}
-	refused("has backups of cluster c0ffee", "--set", "backup-to="+backups)
+	refused("has backups of cluster c0ffee", "--set", "backup-encrypt-to=none", "--set", "backup-to="+backups)
 
 	done := make(chan struct{})
 	defer close(done)

@@ -96,7 +96,15 @@ func (c *sessionImport) run(ctx context.Context, file string) error {
 	}
 	defer extract.Close()
 	c.options.Timeout = c.cluster.timeout
-	err = c.sendAll(ctx, restore.NewRestorer(extract, a, c.options), extract, input.Sessions)
+	restorer := restore.NewRestorer(extract, a, c.options)
+	revoked, err := restorer.RevokeUsers(ctx) // before there is anything to read
+	if err != nil {
+		return err
+	}
+	if revoked > 0 {
+		c.con.logf("revoked %d users in all sessions, as in the export", revoked)
+	}
+	err = c.sendAll(ctx, restorer, extract, input.Sessions)
 	c.con.logf("imported %d of %d sessions, and skipped %d that exist\n%s", c.imported, input.Sessions, c.existing, notCarried)
 	noteSkippedLogins(c.con, c.logins)
 	if input.FailedWork > 0 {

@@ -108,7 +108,7 @@ func TestImport(t *testing.T) {
 		s.importText(t, line, exitRefused, "--ttl 1h --state-version 0", "line 1: ", "--shared")
 		s.importText(t, line, exitRefused, "--ttl 1h --shared --state-version 2", "line 1: ", "baton.app-version")
 		s.importText(t, line+"{]\n", exitRefused, options, "line 2: ")
-		first := decodeLines[importResult](t, s.importText(t, line, exitOK, options+" --json", "imported 1 of 1", "revocations"))[0]
+		first := decodeLines[importResult](t, s.importText(t, line, exitOK, options+" --json", "imported 1 of 1", "do not carry logins"))[0]
 		rig.Must(t, s.resume(t, s.machine["BATON_PKI"], first.ID, first.Secret))
 		changed := strings.Replace(line, "first", "second", 1)
 		s.machine["BATON_OVERWRITE"] = "true" // only the command line may ask for that

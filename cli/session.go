@@ -196,6 +196,8 @@ func newSessionCloseCmd(con *console) *cobra.Command {
 	}
 	cluster.addFlags(cmd)
 	cmd.Flags().Var((*nonEmpty)(&user.identity), "identity", "all sessions that this user has opened")
+	cmd.Flags().
+		Var((*nonEmpty)(&user.site), "site", "with --identity: end the logins at this site; needed if several have a user of that name")
 	cmd.Flags().BoolVar(&user.byMessages, "by-messages", false, "with --identity: also those that the user's messages have opened")
 	cmd.Flags().BoolVar(&user.isConfirmed, "yes", false, "with --identity or --prefix: close them, instead of counting them")
 	cmd.Flags().Var((*nonEmpty)(&prefix), "prefix", "all sessions whose ids begin with this")

@@ -4,7 +4,9 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"iter"
 	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -24,9 +26,10 @@ type deadLettersCommand struct {
 func newDeadLettersCmd(con *console) *cobra.Command {
 	c := &deadLettersCommand{con: con}
 	cmd := &cobra.Command{
-		Use:     "dead-letters",
-		Short:   "List, send again or discard the messages that cannot return",
-		Long:    "A dead letter is a message that has had no effect, and whose sender has ended or keeps too many returned messages.",
+		Use:   "dead-letters",
+		Short: "List, send again or discard the messages that cannot return, and the tasks of deleted sessions",
+		Long: "A dead letter is a message that has had no effect, and whose sender has ended or keeps too many returned messages.\n" +
+			"A task that had begun when its session was deleted is listed too, with its idempotency key. It can only be discarded.",
 		Example: "  baton session dead-letters\n  baton session dead-letters --prefix archive: --retry",
 		Args:    cobra.NoArgs,
 		RunE:    con.wrapRun(c.run),
@@ -46,20 +49,13 @@ func (c *deadLettersCommand) run(ctx context.Context, _ []string) error {
 		return err
 	}
 	defer a.Close()
-	for filter, hasMore := (admin.DeadLetterFilter{}), true; hasMore; {
-		timed, cancel := context.WithTimeout(ctx, c.timeout)
-		page, err := a.DeadLetters(timed, filter)
-		cancel()
+	for letter, err := range eachDeadLetter(ctx, a, c.timeout) {
 		if err != nil {
 			return err
 		}
-		for _, letter := range page {
-			filter.After = letter.ID
-			if strings.HasPrefix(letter.To, c.prefix) && (c.id == "" || c.id == letter.ID) {
-				c.handle(ctx, a, letter)
-			}
+		if strings.HasPrefix(letter.To, c.prefix) && (c.id == "" || c.id == letter.ID) {
+			c.handle(ctx, a, letter)
 		}
-		hasMore = len(page) == admin.DeadLettersPage
 	}
 	if c.left > 0 {
 		return fmt.Errorf("%d of %d dead letters are still kept", c.left, c.found)
@@ -73,7 +69,10 @@ func (c *deadLettersCommand) run(ctx context.Context, _ []string) error {
 func (c *deadLettersCommand) handle(ctx context.Context, a *admin.Client, letter admin.DeadLetter) {
 	c.found++
 	outcome := letter.Code
-	if c.retry || c.discard {
+	isTask := letter.IdempotencyKey != ""
+	if c.retry && isTask {
+		outcome = "kept: a task cannot run without its session"
+	} else if c.retry || c.discard {
 		ctx, cancel := context.WithTimeout(ctx, c.timeout)
 		defer cancel()
 		switch err := a.ResolveDeadLetter(ctx, admin.DeadLetterRequest{ID: letter.ID, Discard: c.discard}); {
@@ -87,6 +86,33 @@ func (c *deadLettersCommand) handle(ctx context.Context, a *admin.Client, letter
 		}
 	}
 	c.con.print(letter, func(w io.Writer) {
+		if isTask {
+			fmt.Fprintf(w, "failure %s, task %q of %q, idempotency key %s: %s\n",
+				letter.ID, letter.Method, letter.From, letter.IdempotencyKey, outcome)
+			return
+		}
 		fmt.Fprintf(w, "failure %s, message %q from %q to %q: %s\n", letter.ID, letter.Method, letter.From, letter.To, outcome)
 	})
+}
+
+// eachDeadLetter yields all dead letters, or at last an error. The timeout applies to each page.
+func eachDeadLetter(ctx context.Context, a *admin.Client, timeout time.Duration) iter.Seq2[admin.DeadLetter, error] {
+	return func(yield func(admin.DeadLetter, error) bool) {
+		for filter, hasMore := (admin.DeadLetterFilter{}), true; hasMore; {
+			timed, cancel := context.WithTimeout(ctx, timeout)
+			page, err := a.DeadLetters(timed, filter)
+			cancel()
+			if err != nil {
+				yield(admin.DeadLetter{}, err)
+				return
+			}
+			for _, letter := range page {
+				filter.After = letter.ID
+				if !yield(letter, nil) {
+					return
+				}
+			}
+			hasMore = len(page) == admin.DeadLettersPage
+		}
+	}
 }

@@ -114,7 +114,7 @@ func newSettingsSetCmd(con *console) *cobra.Command {
 			"  baton settings set backup-to=s3://backups/shop backup-encrypt-to=age1…",
 		Args: cobra.MinimumNArgs(1),
 	}
-	force := cmd.Flags().Bool("force", false, "also make a change that stops writes or deletes backups at once")
+	force := cmd.Flags().Bool("force", false, "also make a change that stops writes, deletes backups or voids revocations")
 	r.addFlags(cmd)
 	r.setDefaultTimeout(time.Minute) // the leader tests a new backup target
 	cmd.RunE = con.wrapRun(func(ctx context.Context, args []string) error {
@@ -132,6 +132,9 @@ func newSettingsSetCmd(con *console) *cobra.Command {
 				return err
 			}
 			con.print(s, func(w io.Writer) { printChanges(w, before.list(), s.list()) })
+			if accessrules.NamesKeys(access["auth"]) && s.Access["auth-audience"] == "" {
+				fmt.Fprintln(con.Stderr, "note: tokens that have the claim aud are refused until auth-audience names it")
+			}
 			if s.KeysProblem != "" {
 				fmt.Fprintf(con.Stderr, "warning: users are refused until the keys of auth can be fetched: %s\n", s.KeysProblem)
 			}

@@ -13,9 +13,9 @@ import (
 const accessHelp = `Access of clients:
   auth                 who is admitted: tokens, at first (clients with an open token or a ticket); anyone; or those with
                        a JSON Web Token, by the URL of a key set or a PEM file. The cluster stores the file's public keys
-  auth-audience        the claim aud that a token must have, or none. Set it if other applications use the same issuer
+  auth-audience        the names of which the claim aud of a token must have one. With none, tokens that have aud are refused
   auth-issuer          the claim iss that a token must have, or none
-  auth-user-claim      the claim that names the user; at first sub. A change voids revocations
+  auth-user-claim      the claim that names the user; at first sub
   web-origins          the origins that may connect beside those of a node's host, such as
                        https://app.example.com,https://*.example.com; * for all; or none
   trusted-proxies      addresses or networks, such as 10.0.0.0/8, whose header X-Forwarded-For is believed, or none

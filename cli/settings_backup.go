@@ -24,7 +24,7 @@ const backupPolicyHelp = `Backup policy:
   backup-region        the bucket's region, if its store does not name it, or none
   backup-sse           the server-side encryption that each upload asks for: AES256, aws:kms or none
   backup-sse-key       the id, alias or ARN of the key for aws:kms, or none
-  backup-encrypt-to    public keys age1…[,…] from "baton snapshot keygen", or none; they also encrypt saved backups
+  backup-encrypt-to    public keys age1…[,…] from "baton snapshot keygen", or none; backup-to needs it. They also encrypt saved backups
   backup-interval      the time between two uploads of the log, 1s to 1m; at first 10s
   backup-retain        how long each moment can be restored, such as 36h or 30d, or forever; at first 7d
 `

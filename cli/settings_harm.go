@@ -26,10 +26,30 @@ func checkHarmless(ctx context.Context, a *admin.Client, c settingsChange, now c
 			now.DiskBudget.Used = max(now.DiskBudget.Used, cell.DiskBudget.Used)
 		}
 	}
-	if err := findHarm(c, now); err != nil {
-		return usageError{fmt.Errorf("nothing was changed, because %w: add --force if you mean it", err), "baton settings set"}
+	harm := findHarm(c, now)
+	if changesUserClaim(c.limits.Access, now.Access) {
+		revocations, err := a.Revocations(ctx, admin.RevocationKey{})
+		if err != nil {
+			return err
+		}
+		if len(revocations) > 0 {
+			harm = errors.Join(harm, errors.New("auth-user-claim renames all users, which voids their revocations"))
+		}
+	}
+	if harm != nil {
+		return usageError{fmt.Errorf("nothing was changed, because %w: add --force if you mean it", harm), "baton settings set"}
 	}
 	return nil
+}
+
+func changesUserClaim(change, now admin.AccessRules) bool {
+	claimOf := func(rules admin.AccessRules) string {
+		if claim := rules["auth-user-claim"]; claim != "" && claim != "none" {
+			return claim
+		}
+		return "sub"
+	}
+	return change["auth-user-claim"] != "" && claimOf(change) != claimOf(now)
 }
 
 func findHarm(c settingsChange, now clusterSettings) error {

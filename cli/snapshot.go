@@ -36,7 +36,7 @@ func newSnapshotCmd(con *console) *cobra.Command {
 		Args: cobra.ArbitraryArgs,
 		RunE: requireSubcommand,
 	}
-	cmd.AddCommand(withCellFlag(newSnapshotSaveCmd(con)), newSnapshotListCmd(con), newSnapshotVerifyCmd(con),
+	cmd.AddCommand(withCellFlag(newSnapshotSaveCmd(con)), newSnapshotListCmd(con), newSnapshotDeleteCmd(con), newSnapshotVerifyCmd(con),
 		newSnapshotBaseCmd(con), newSnapshotResumeCmd(con), newSnapshotRestoreCmd(con), newSnapshotKeygenCmd(con))
 	return cmd
 }
@@ -161,6 +161,8 @@ type snapshotRestore struct {
 	cluster recovery.NewCluster
 	source  sourceFlags
 	join    []string
+	without []string
+	access  string
 }
 
 func newSnapshotRestoreCmd(con *console) *cobra.Command {
@@ -185,10 +187,10 @@ func newSnapshotRestoreCmd(con *console) *cobra.Command {
 	r.source.addFlags(f)
 	r.source.addMomentFlags(f)
 	f.BoolVar(
-		&c.NoBackups,
+		&c.IsCopy,
 		"no-backups",
 		false,
-		"remove the target from the new cluster's backup policy; use it for a copy that you keep",
+		"make a copy that runs beside its original: it writes no backups, has no API tokens, and holds its alarms and tasks",
 	)
 	f.BoolVar(
 		&c.CountTime,
@@ -201,6 +203,19 @@ func newSnapshotRestoreCmd(con *console) *cobra.Command {
 		"join",
 		nil,
 		"with --cluster-id: management addresses HOST:PORT[,…] of that cluster; with BATON_JOIN_TOKEN, the node\ngets its certificate there",
+	)
+	f.StringArrayVar(&r.without, "without-revocation", nil,
+		"do not repeat this later revocation: token:NAME, user:NAME, session:ID or by:OPERATOR; may be repeated")
+	f.Func(
+		"access",
+		"the `latest` or the restored operators, lock-outs and access rules, if they have changed after --at",
+		func(choice string) error {
+			r.access = choice
+			if choice != recovery.LatestAccess && choice != recovery.RestoredAccess {
+				return errors.New("it must be latest or restored")
+			}
+			return nil
+		},
 	)
 	f.BoolVar(&c.InitPKI, "init", false, "create a new CA, by default in --data, as start --init does; then start the node with --init")
 	f.StringVar(&c.Name, "name", "", "the first node's name; PKI holds NAME.crt and NAME.key")
@@ -273,6 +288,8 @@ func (c *snapshotRestore) restore(ctx context.Context, con *console, source stri
 		Index:       c.source.at.Index,
 		FromCluster: c.source.fromCluster,
 		FromChains:  c.source.fromChains,
+		Without:     c.without,
+		Access:      c.access,
 		OnProgress:  newProgress(con).report,
 	})
 	out.Next = c.nextSteps(out.SnapshotInfo, func(string) []string {

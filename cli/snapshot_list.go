@@ -154,7 +154,6 @@ func (l listedJSON) printChains(w io.Writer) {
 	}
 	fmt.Fprintf(
 		w,
-		"`baton status` names the chains that a cluster writes, and it prunes only those. The files of a chain begin with %sCHAIN.\n",
-		archive.NamePrefix,
+		"`baton status` names the chains that a cluster writes, and it prunes only those. `baton snapshot delete` deletes another.\n",
 	)
 }

@@ -159,6 +159,15 @@ func printRestored(w io.Writer, r restoredJSON) {
 	for _, end := range r.EarlyEnds {
 		fmt.Fprintf(w, "\nWarning: %s.\n", earlyEndNote(end.Cell, end.Time))
 	}
+	if len(r.Withdrawals) > 0 {
+		fmt.Fprintln(
+			w,
+			"\nThe backup has these later revocations. To leave one out, restore again with --without-revocation and its first word:",
+		)
+	}
+	for _, v := range r.Withdrawals {
+		fmt.Fprintf(w, "  %q  %s: %s\n", v.Subject, v.Text, v.Outcome)
+	}
 	if len(r.TakenBack) > 0 {
 		fmt.Fprintln(w)
 		printTakenBack(w, r.TakenBack)

@@ -21,7 +21,15 @@ func TestRehearsalLeavesNoTrace(t *testing.T) {
 	t.Chdir(t.TempDir())
 	dir, err := filepath.Abs("backups")
 	rig.Must(t, err)
-	m, stop := startForCommands(t, newMachine(t), "--init", "--name", "n1", "--set=backup-to="+dir, "--set=backup-interval=1s")
+	m, stop := startForCommands(
+		t,
+		newMachine(t),
+		"--init",
+		"--name",
+		"n1",
+		"--set=backup-to="+dir,
+		"--set=backup-interval=1s,backup-encrypt-to=none",
+	)
 	m.expect(t, exitOK, "snapshot keygen key")
 	m.await(t, "status", "no write is waiting")
 	m.expect(t, exitOK, "session open --id cart")

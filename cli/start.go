@@ -52,6 +52,8 @@ type startFlags struct {
 	access                                      admin.AccessRules // from firstValues
 	quotas                                      server.Quotas     // from firstValues
 	warnings                                    []string          // about the flags, for the node's log
+
+	allowsPlaintext bool
 }
 
 const (
@@ -181,7 +183,13 @@ func (s *startFlags) addApplicationFlags(f *pflag.FlagSet, hasOwn bool) {
 
 func (s *startFlags) addWebFlags(f *pflag.FlagSet) {
 	f.BoolVar(&s.web, "web", false, "serve browsers, the HTTP API and apps on the TCP port with the number of --user-addr")
-	f.StringVar(&s.webCert, "web-cert", "", "public certificate for browsers, loaded again when it changes (default: plain HTTP)")
+	f.StringVar(
+		&s.webCert,
+		"web-cert",
+		"",
+		"public certificate for browsers, loaded again when it changes (default: plain HTTP, for this machine only)",
+	)
+	f.BoolVar(&s.allowsPlaintext, "allow-plaintext", false, "let the web and Redis ports serve other machines without TLS")
 	f.StringVar(&s.webKey, "web-key", "", "private key of --web-cert")
 	f.StringVar(&s.webPage, "web-page", "", "directory whose files the web port serves to everyone")
 	f.StringVar(&s.webURL, "advertise-web-url", "", "URL at which apps reach this node through a proxy, such as https://node-1.example.com")
@@ -380,42 +388,46 @@ func (p *program) reloadOnHangup(ctx context.Context, node *server.Node, hangups
 // buildConfig converts the flags to a node's configuration, and applies the option Configure.
 func (p *program) buildConfig(ctx context.Context, s startFlags, mux *handlers.Mux, log *slog.Logger) (config server.Config, err error) {
 	config = server.Config{
-		Name:          s.name,
-		Cell:          s.cell,
-		Data:          s.data,
-		UserAddr:      s.userAddr,
-		MgmtAddr:      s.mgmtAddr,
-		AdvertiseHost: s.advertiseHost,
-		AdvertiseUser: s.advertiseUser,
-		AdvertiseMgmt: s.advertiseMgmt,
-		PKI:           s.pki,
-		Zone:          s.zone,
-		Profile:       s.profile,
-		HTTPAddr:      s.http,
-		Access:        s.access,
-		Quotas:        s.quotas,
-		Tuning:        s.tuning,
-		Join:          s.join,
-		Expect:        s.expect,
-		Mux:           mux,
-		RedisBudget:   s.redisBudget,
-		Lease:         s.lease,
-		TaskGrace:     s.taskGrace,
-		DiskBudget:    s.diskBudget,
-		MemoryLimit:   s.memory,
-		Backups:       s.backups,
-		BackupKeys:    s.backupKeys,
-		OpenBucket:    s3.Open,
-		TuneGC:        true,
-		TrustClocks:   s.devNames,
-		Web:           s.webConfig(p.page),
-		NonVoter:      !slices.Contains(s.roles, "server"),
-		Capacity:      s.capacity,
-		Version:       p.version(),
-		Log:           log,
+		Name:           s.name,
+		Cell:           s.cell,
+		Data:           s.data,
+		UserAddr:       s.userAddr,
+		MgmtAddr:       s.mgmtAddr,
+		AdvertiseHost:  s.advertiseHost,
+		AdvertiseUser:  s.advertiseUser,
+		AdvertiseMgmt:  s.advertiseMgmt,
+		PKI:            s.pki,
+		Zone:           s.zone,
+		Profile:        s.profile,
+		HTTPAddr:       s.http,
+		Access:         s.access,
+		Quotas:         s.quotas,
+		Tuning:         s.tuning,
+		Join:           s.join,
+		Expect:         s.expect,
+		Mux:            mux,
+		RedisBudget:    s.redisBudget,
+		Lease:          s.lease,
+		TaskGrace:      s.taskGrace,
+		DiskBudget:     s.diskBudget,
+		MemoryLimit:    s.memory,
+		AllowPlaintext: s.allowsPlaintext,
+		Backups:        s.backups,
+		BackupKeys:     s.backupKeys,
+		OpenBucket:     s3.Open,
+		TuneGC:         true,
+		TrustClocks:    s.devNames,
+		Web:            s.webConfig(p.page),
+		NonVoter:       !slices.Contains(s.roles, "server"),
+		Capacity:       s.capacity,
+		Version:        p.version(),
+		Log:            log,
 	}
 	if s.init {
-		config.Expect, config.ExpectedNodes = 1, defaultVoters
+		config.Expect = 1
+	}
+	if s.init || s.expect == 0 && slices.Equal(s.join, []string{s.mgmtAddr}) { // the first node, also of a restored cluster
+		config.ExpectedNodes = defaultVoters
 	}
 	if config.Audit, err = newAuditLog(&p.console, s.auditLog, log); err != nil {
 		return config, err

@@ -36,7 +36,7 @@ func (s *startFlags) setFirstBackups(c admin.BackupPolicyChange) (err error) {
 		}
 		return nil
 	}
-	s.backups = &server.Backups{}
+	s.backups = &server.Backups{AllowPlaintext: c.EncryptTo != nil && len(*c.EncryptTo) == 0}
 	if s.backups.To, err = newBackupTarget(*c.Target, *cmp.Or(c.Endpoint, new(""))); err != nil {
 		return fmt.Errorf("backup-to: %w", err)
 	}

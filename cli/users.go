@@ -4,6 +4,9 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"maps"
+	"slices"
+	"strings"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -11,6 +14,7 @@ import (
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/backend"
 	"github.com/baton-cluster/baton/backup/restore"
+	"github.com/baton-cluster/baton/internal/api"
 )
 
 // closesAtOnce bounds the requests in flight of "session close --identity".
@@ -82,6 +86,8 @@ func printHeaviestUsers(ctx context.Context, con *console, a *admin.Client, time
 // userClosing holds the flags of "session close --identity".
 type userClosing struct {
 	identity string
+	// site selects the user's logins. It is needed if several sites have a user of that name, who may be different persons.
+	site string
 	// byMessages includes the sessions that the user's messages have opened. One of those may be somebody else's inbox.
 	byMessages  bool
 	isConfirmed bool
@@ -90,14 +96,15 @@ type userClosing struct {
 // run closes the sessions that the user has opened, and her logins. It keeps those to which the user has only written.
 func (c userClosing) run(ctx context.Context, con *console, a *admin.Client, timeout time.Duration) error {
 	var ids []string
-	var logins, sponsored, written int
+	var sponsored, written int
+	logins := map[string][]string{} // by site
 	for s, err := range eachSession(ctx, a, timeout, admin.SessionFilter{Identity: c.identity}) {
 		switch {
 		case err != nil:
 			return err
 		case s.User == c.identity:
-			ids = append(ids, s.ID)
-			logins++
+			site, _, _ := api.CutLoginID(s.ID)
+			logins[site] = append(logins[site], s.ID)
 		case s.Identity == c.identity, c.byMessages && s.Sponsor == c.identity:
 			ids = append(ids, s.ID)
 		case s.Sponsor == c.identity:
@@ -106,8 +113,16 @@ func (c userClosing) run(ctx context.Context, con *console, a *admin.Client, tim
 			written++
 		}
 	}
-	if logins > 0 {
-		con.logf("%d of these sessions are logins, at any site: `baton clients disconnect USER --site SITE` ends those of one site", logins)
+	sites := slices.Sorted(maps.Keys(logins))
+	if len(sites) > 1 && c.site == "" {
+		err := fmt.Errorf("the sites %s each have a user %q: name hers with --site", strings.Join(sites, ", "), c.identity)
+		return usageError{err, "baton session close"}
+	}
+	for _, site := range sites {
+		if c.site == "" || site == c.site {
+			con.logf("%d of these sessions are logins at the site %s", len(logins[site]), site)
+			ids = append(ids, logins[site]...)
+		}
 	}
 	if sponsored > 0 {
 		con.logf("%d sessions that the user's messages have opened stay, because others may use them: --by-messages closes them", sponsored)
@@ -122,10 +137,28 @@ func (c userClosing) run(ctx context.Context, con *console, a *admin.Client, tim
 	if err := closeSessions(ctx, a, timeout, ids); err != nil {
 		return err
 	}
+	if err := c.discardDeadLetters(ctx, a, timeout); err != nil {
+		return err
+	}
 	con.print(
 		map[string]int{"closed": len(ids), "kept": sponsored + written},
 		func(w io.Writer) { fmt.Fprintf(w, "closed %d\n", len(ids)) },
 	)
+	return nil
+}
+
+// discardDeadLetters deletes the messages that the user has caused and that could not be delivered, because they have her data.
+func (c userClosing) discardDeadLetters(ctx context.Context, a *admin.Client, timeout time.Duration) error {
+	for letter, err := range eachDeadLetter(ctx, a, timeout) {
+		if err == nil && letter.User == c.identity && letter.IdempotencyKey == "" {
+			request, cancel := context.WithTimeout(ctx, timeout)
+			err = a.ResolveDeadLetter(request, admin.DeadLetterRequest{ID: letter.ID, Discard: true})
+			cancel()
+		}
+		if err != nil {
+			return err
+		}
+	}
 	return nil
 }
 

@@ -21,6 +21,7 @@ x-node: &node
     - BATON_BOOTSTRAP_EXPECT=3
     - BATON_HTTP=127.0.0.1:7402
     - BATON_WEB=true
+    - BATON_ALLOW_PLAINTEXT=true # the ports below are published only on loopback
     # The settings of a new cluster. `baton settings set` changes them afterwards.
     # - BATON_SET=auth=https://login.example.com/jwks.json,auth-audience=shop,web-origins=https://app.example.com
   healthcheck:

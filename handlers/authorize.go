@@ -35,7 +35,7 @@ func (a application) Authorize(v *handler.View, s handler.SessionInfo) (wire.Per
 		return 0, handler.ErrNoAuthorizer
 	}
 	p, err := hook(
-		&View{v},
+		&View{v.Recording(s.Reads)},
 		AccessRequest{
 			Session:      v.Session(),
 			User:         v.Fence().Identity,

@@ -40,7 +40,7 @@ func (l TypedList[T]) WithCodec(c baton.Codec) TypedList[T] {
 
 // Append adds v to the end of the list, and returns its number. It reads no item.
 func (l TypedList[T]) Append(tx *Tx, v T) (int64, error) {
-	value, err := l.c.encode(v, func() ([]byte, error) { return nil, nil })
+	value, err := l.c.encode(tx, "", v)
 	if err != nil {
 		return 0, err
 	}
@@ -203,34 +203,27 @@ func newCollection[T any](name string, isList bool) collection[T] {
 	return c
 }
 
-// encode encodes an item. readStored returns the item that it replaces, or nil.
-func (c collection[T]) encode(v T, readStored func() ([]byte, error)) ([]byte, error) {
+// encode encodes the item with a key, which is "" for an item that is appended.
+func (c collection[T]) encode(tx *Tx, key string, v T) ([]byte, error) {
 	if c.codec == nil {
+		tx.partial.forget(place{c.id, key})
+		tx.partial.noteWrite(nil, any(v).([]byte))
 		return any(v).([]byte), nil
 	}
-	return codec.EncodeOver(c.codec, v, readStored, "item", c.id.Name)
+	return encodeAt(tx, place{c.id, key}, c.codec, v, "item", c.id.Name)
 }
 
-func (c collection[T]) decode(value []byte) (T, error) {
+func (c collection[T]) decode(from Source, key string, value []byte) (T, error) {
 	value = bytes.Clone(value)
 	if c.codec == nil { // the session keeps the original
 		return any(value).(T), nil
 	}
+	noteRead[T](from, place{c.id, key}, c.codec, value)
 	return codec.Decode[T](c.codec, value, "item", c.id.Name)
 }
 
 func (c collection[T]) set(tx *Tx, key string, v T) error {
-	value, err := c.encode(v, func() ([]byte, error) {
-		if tx.isUpgrade || !handler.IsKey(key) {
-			return nil, nil
-		}
-		// SetItem counts the former item against the handler's limits, so this read does not.
-		page, err := tx.view().Unbounded().Read(&wire.Read{Collection: c.id.Name, List: c.id.IsList, Key: key})
-		if err != nil || len(page.GetItems()) == 0 {
-			return nil, err
-		}
-		return page.Items[0].GetValue(), nil
-	})
+	value, err := c.encode(tx, key, v)
 	if err != nil {
 		return err
 	}
@@ -252,7 +245,7 @@ func (c collection[T]) get(from Source, key string) (v T, ok bool, err error) {
 	}
 	value, ok, err := readOne(from, &wire.Read{Collection: c.id.Name, List: c.id.IsList, Key: key})
 	if ok {
-		v, err = c.decode(value)
+		v, err = c.decode(from, key, value)
 	}
 	return v, ok, err
 }
@@ -268,7 +261,7 @@ func (c collection[T]) read(from Source, r *wire.Read, limit int, add func(key s
 		return false, err
 	}
 	for _, item := range page.GetItems() {
-		v, err := c.decode(item.GetValue())
+		v, err := c.decode(from, item.GetKey(), item.GetValue())
 		if err != nil {
 			return false, err
 		}

@@ -125,9 +125,13 @@ func (m *Mux) dispatch(r Request) ([]byte, error) {
 		r.Tx.isUpgrade = true
 		return nil, m.onUpgrade(r.Tx, r.from)
 	}
-	switch {
-	case r.method == nil:
+	if r.method == nil {
 		return nil, errors.New("middleware must pass on the request that it got")
+	}
+	if err := m.checkType(r.Fence.Session, r.Method); err != nil {
+		return nil, err
+	}
+	switch {
 	case r.stream != nil:
 		return nil, r.method.stream(r.Tx, r.stream, r.Payload)
 	case r.view != nil:
@@ -173,7 +177,10 @@ func (a application) Invoke(tx *handler.Tx, c handler.Call) ([]byte, error) {
 	switch r.Kind {
 	case KindStream:
 		r.stream = c.Stream
-		return nil, a.invokeStreamHook(r)
+		if err := a.invokeStreamHook(r); err != nil {
+			return nil, err
+		}
+		return nil, r.Tx.checkMoves()
 	case KindMessage:
 		r.Tx.sender = c.Peer
 	case KindTaskResult:
@@ -184,7 +191,11 @@ func (a application) Invoke(tx *handler.Tx, c handler.Call) ([]byte, error) {
 			r.Tx.taskKey = c.Task.Key
 		}
 	}
-	return a.invoke(r)
+	reply, err := a.invoke(r)
+	if err != nil {
+		return reply, err
+	}
+	return reply, r.Tx.checkMoves()
 }
 
 func (a application) Query(v *handler.View, name string, payload []byte) ([]byte, error) {

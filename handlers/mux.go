@@ -11,12 +11,13 @@ import (
 // everything before the node opens, and the same on all nodes. Methods panic when a
 // method or hook is registered twice.
 type Mux struct {
-	methods    map[string]*method
-	tasks      map[string]*taskDefinition
-	signals    map[string]SignalHandler // nil for a signal that is relayed
-	types      []prefixType             // the longest prefix first
-	middleware []Middleware
-	invoke     Invoker // dispatch, wrapped in the middleware
+	methods      map[string]*method
+	tasks        map[string]*taskDefinition
+	signals      map[string]SignalHandler // nil for a signal that is relayed
+	types        []prefixType             // the longest prefix first
+	typedMethods map[string]bool          // those that a type names
+	middleware   []Middleware
+	invoke       Invoker // dispatch, wrapped in the middleware
 
 	onAlarm         func(*Tx, string, []byte) error
 	onAlarmFailure  func(*Tx, string, []byte, error) error
@@ -63,7 +64,7 @@ type ReadHandler func(v *View, payload []byte) ([]byte, error)
 // NewMux returns an empty Mux.
 func NewMux() *Mux {
 	m := &Mux{methods: map[string]*method{}, tasks: map[string]*taskDefinition{}, signals: map[string]SignalHandler{}}
-	m.invoke = m.dispatch
+	m.invoke, m.typedMethods = m.dispatch, map[string]bool{}
 	m.register(wire.OutputMethod, &method{Method: handler.Method{Kind: handler.MethodRead, Builtin: true}, read: serveOutput})
 	return m
 }

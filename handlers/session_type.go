@@ -24,6 +24,9 @@ type SessionType struct {
 	// replaces the TTL that the session's opener asks for. An existing session gets a longer TTL when it is next used, and a
 	// shorter one only by [Tx.ShortenTTL].
 	TTL time.Duration
+	// Methods names the methods and streams that belong to this type. Other sessions refuse them with
+	// [baton.CodeUnknownMethod], unless their types name them too. A method that no type names belongs to all sessions.
+	Methods []string
 	// OnCreate runs once for each new session, whoever opens it, before Authorize and all other handlers. [Tx.Identity] is
 	// the opener. A [baton.AppError] refuses the session: the requests that wait get that error, and the session is
 	// destroyed. After any other error, requests fail with [baton.ErrUpgradeFailed], and it runs again after a pause. It
@@ -56,6 +59,9 @@ func (m *Mux) HandleType(prefix string, t SessionType) {
 	if t.AuthorizeOpen != nil && t.Authorize == nil {
 		panic("baton: AuthorizeOpen needs Authorize, which admits the user to the new session")
 	}
+	for _, name := range t.Methods {
+		m.typedMethods[name] = true
+	}
 	m.types = append(m.types, prefixType{prefix, t})
 	slices.SortFunc(m.types, func(a, b prefixType) int { return cmp.Compare(len(b.prefix), len(a.prefix)) })
 }
@@ -70,9 +76,17 @@ func (m *Mux) typeOf(session string) SessionType {
 	return SessionType{}
 }
 
+// checkType fails if a method belongs only to other types than a session's.
+func (m *Mux) checkType(session, method string) error {
+	if m.typedMethods[method] && !slices.Contains(m.typeOf(session).Methods, method) {
+		return wire.Errorf(wire.Code_UNKNOWN_METHOD, "the method %q belongs to another type of session", method)
+	}
+	return nil
+}
+
 func (a application) TypeOf(session string) handler.SessionType {
 	t := a.typeOf(session)
-	return handler.SessionType{IsKnown: t.TTL != 0, TTL: t.TTL, OnCreate: t.OnCreate != nil}
+	return handler.SessionType{IsKnown: t.TTL != 0, TTL: t.TTL, OnCreate: t.OnCreate != nil, AuthorizesOpen: t.AuthorizeOpen != nil}
 }
 
 // ShortenTTL gives the session the TTL of its [SessionType], even if its own is longer. Only the upgrade hook of

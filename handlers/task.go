@@ -152,6 +152,7 @@ func (t TypedTask[In]) Start(tx *Tx, in In) error {
 	if err != nil {
 		return err
 	}
+	tx.partial.noteWrite(nil, input)
 	return tx.tx.StartTask(t.name, t.key, input)
 }
 

@@ -38,6 +38,7 @@ type Tx struct {
 	sender, taskKey string
 	task            *handler.EndedTask
 	isUpgrade       bool // the hook of SetStateVersion runs, so typed writes drop unknown fields
+	partial         partialReads
 }
 
 func (tx *Tx) view() *handler.View    { return tx.tx.View() }
@@ -77,7 +78,11 @@ func (tx *Tx) Scan(prefix, after string) iter.Seq2[string, []byte] { return tx.t
 
 // Put sets key to value. It fails with BAD_KEY unless key has 1 to 1024 bytes of UTF-8, and
 // with VALUE_TOO_LARGE or STATE_TOO_LARGE; then it changes nothing.
-func (tx *Tx) Put(key string, value []byte) error { return tx.tx.Put(key, value) }
+func (tx *Tx) Put(key string, value []byte) error {
+	tx.partial.forget(place{key: key})
+	tx.partial.noteWrite(nil, value)
+	return tx.tx.Put(key, value)
+}
 
 // Delete removes key and reports whether it was there.
 func (tx *Tx) Delete(key string) bool { return tx.tx.Delete(key) }
@@ -109,6 +114,7 @@ func (tx *Tx) Push(payload []byte) error { return tx.tx.Push(payload) }
 // "baton.", with VALUE_TOO_LARGE, and with BAD_REQUEST if at is more than ten years away. A session
 // has up to 256 alarms and tasks; a call that sets more fails with TOO_MANY.
 func (tx *Tx) SetAlarm(name string, at time.Time, payload []byte) error {
+	tx.partial.noteWrite(nil, payload)
 	return tx.tx.SetAlarm(name, time.Until(at), 0, payload)
 }
 
@@ -116,6 +122,7 @@ func (tx *Tx) SetAlarm(name string, at time.Time, payload []byte) error {
 // is cancelled or set again. The period is at least 10 ms. A failure does not end the schedule.
 // Periods that pass during an outage or during retries are skipped.
 func (tx *Tx) SetRecurringAlarm(name string, first time.Time, period time.Duration, payload []byte) error {
+	tx.partial.noteWrite(nil, payload)
 	return tx.tx.SetAlarm(name, time.Until(first), max(period, 1), payload)
 }
 
@@ -131,6 +138,7 @@ func (tx *Tx) SetRecurringAlarm(name string, first time.Time, period time.Durati
 // Send fails with BAD_PAYLOAD if an app would get the message, and the payload is not JSON, is nested more than 100
 // levels deep, or has an integer that JavaScript would round.
 func (tx *Tx) Send(session, method string, payload []byte) error {
+	tx.partial.noteWrite(nil, payload)
 	return tx.tx.Send(session, method, payload)
 }
 
@@ -148,16 +156,17 @@ type NewSession struct {
 // it by their credentials. If a quota or a budget has no room for it, the message returns to the hook of [Mux.OnUndeliverable].
 // Send fails like [Tx.Send], and with BAD_REQUEST for an invalid identity.
 func (tx *Tx) Opening(o NewSession) baton.Sender {
-	return opener{tx.tx, &wire.MessageOpen{TtlUs: uint64(wire.TTLDefault.Microseconds()), Shared: true, Identity: o.Identity}}
+	return opener{tx, &wire.MessageOpen{TtlUs: uint64(wire.TTLDefault.Microseconds()), Shared: true, Identity: o.Identity}}
 }
 
 type opener struct {
-	tx   *handler.Tx
+	tx   *Tx
 	open *wire.MessageOpen
 }
 
 func (o opener) Send(session, method string, payload []byte) error {
-	return o.tx.SendOpening(session, method, payload, o.open)
+	o.tx.partial.noteWrite(nil, payload)
+	return o.tx.tx.SendOpening(session, method, payload, o.open)
 }
 
 // Sender returns the id of the session that sent the message that this handler runs, or "" if the

@@ -87,6 +87,7 @@ func (k TypedKey[T]) Get(r Source) (T, error) {
 func (k TypedKey[T]) Lookup(r Source) (v T, ok bool, err error) {
 	value, ok, err := r.lookup(k.name)
 	if ok {
+		noteRead[T](r, place{key: k.name}, k.codec, value)
 		v, err = codec.Decode[T](k.codec, value, "value", k.name)
 	}
 	return v, ok, err
@@ -96,20 +97,15 @@ func (k TypedKey[T]) Lookup(r Source) (v T, ok bool, err error) {
 //
 // With JSON, Set keeps the stored fields that T does not declare, at any depth, so that an older build does not erase the
 // fields of a newer one. Such a field stays under the same field names and map keys, and is removed with its object. Set
-// fails with CodeBadPayload if the field is not null, and is in an element of a slice that may have been changed. To drop
+// fails with CodeBadPayload if the field is not null, and is in an element of a slice that may have been changed. A
+// handler fails likewise if it moves a struct with such a field to another place, or into a message or a task. To drop
 // unknown fields, first Set nil through a key of the type any, or call Set in the hook of [Mux.SetStateVersion].
 func (k TypedKey[T]) Set(tx *Tx, v T) error {
-	readStored := func() (stored []byte, _ error) {
-		if !tx.isUpgrade {
-			stored, _ = tx.Get(k.name)
-		}
-		return stored, nil
-	}
-	value, err := codec.EncodeOver(k.codec, v, readStored, "value", k.name)
+	value, err := encodeAt(tx, place{key: k.name}, k.codec, v, "value", k.name)
 	if err != nil {
 		return err
 	}
-	return tx.Put(k.name, value)
+	return tx.tx.Put(k.name, value)
 }
 
 // Update replaces the key's value with the result of change, and returns that result. change gets the

@@ -52,6 +52,7 @@ func (n *Node) openOperator(context.Context) error {
 		Director:          n.director,
 		Keys:              n.keys,
 		Levels:            n.cluster.Levels,
+		Archiver:          func() operator.FormerBackups { return n.archiver },
 		UpgradeRules:      upgradecheck.BuildRules,
 		Access:            n.access,
 		Logins:            n.logins,
@@ -132,6 +133,7 @@ func (n *Node) localStatus() operator.LocalStatus {
 		maps.Copy(l.OtherCertEnds, n.portCertificateEnds())
 		l.Backup = n.backupStatus()
 		n.cluster.FSM().View(func(st *state.Reader) { l.DifferingSettings = n.cfg.differingSettings(st) })
+		l.PlainPorts, l.StrayAudience = n.plainPorts(), n.strayAudience()
 		l.Stopping = n.departure.UnderWay()
 		l.KeysProblem = n.rules.KeysProblem()
 		lacks, sinceStart := n.rules.LacksKeys()

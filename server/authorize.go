@@ -22,6 +22,7 @@ func Anyone(context.Context, AuthRequest) (handlers.Identity, error) { return ha
 
 // authorize decides about a client: by the program's own hook, or else by the cluster's rules.
 func (n *Node) authorize(ctx context.Context, r AuthRequest) (handlers.Identity, error) {
+	ctx = n.withAudienceRule(ctx)
 	switch {
 	case n.cfg.Authorize != nil:
 		return n.cfg.Authorize(ctx, r)

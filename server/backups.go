@@ -29,6 +29,8 @@ type Backups struct {
 	Interval time.Duration
 	// Retain is how long each moment can be restored, at least a minute. Negative: for ever. 0: seven days.
 	Retain time.Duration
+	// AllowPlaintext must be set if Config.BackupKeys is not: whoever can read the target can then read all data.
+	AllowPlaintext bool
 }
 
 // The defaults and bounds of Backups.

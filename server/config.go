@@ -16,6 +16,7 @@ import (
 	"io"
 	"log/slog"
 	"net"
+	"runtime"
 	"strconv"
 	"strings"
 	"time"
@@ -191,6 +192,9 @@ type Config struct {
 	// Backups, if set, gives the cluster a continuous backup. It is ignored if the cluster's backup policy already has a
 	// target, or was set by an operator.
 	Backups *Backups
+	// AllowPlaintext lets the web port and the Redis port serve other machines without TLS. For the web port, the setting
+	// trusted-proxies does that too.
+	AllowPlaintext bool
 	// BackupKeys, if set, makes all nodes encrypt every backup, continuous or requested, unless the cluster's policy has
 	// keys or was set by an operator. They come from backup.ParsePublicKeys; at most 8.
 	BackupKeys backup.PublicKeys
@@ -212,7 +216,7 @@ type Config struct {
 	TracerProvider trace.TracerProvider
 	// Version is the program's version, which `baton status` shows.
 	Version string
-	// Log receives the node's log; nil discards it. If its handler blocks, the
+	// Log receives the node's log; nil stands for slog.Default(). If its handler blocks, the
 	// node drops records instead of waiting.
 	Log *slog.Logger
 	// Audit receives the audit log at level info: the admin calls to this node that change
@@ -307,8 +311,9 @@ func (c *Config) setDefaults() {
 		c.UserRate = UserRateDefault
 	}
 	if c.Log == nil {
-		c.Log = slog.New(slog.DiscardHandler)
+		c.Log = slog.Default()
 	}
+	c.ConfirmedReads = c.ConfirmedReads || runtime.GOOS != "linux" // only there does a lease run out while the machine sleeps
 	c.tail = &monitor.LogTail{}
 	c.Log = slog.New(slog.NewMultiHandler(slog.NewTextHandler(c.tail, nil), steady.Handler(c.Log.Handler()))).With("node", c.Name)
 	if c.Audit == nil {

@@ -34,6 +34,9 @@ func (n *Node) prepareFounding(context.Context) error {
 	if n.cfg.Expect == 0 || len(n.record.ClusterID()) > 0 {
 		return nil
 	}
+	if n.cfg.hasPlainBackups() && cmp.Or(n.cfg.Cell, "first") == "first" {
+		return errPlainBackups
+	}
 	if w := n.cfg.Web; w != nil && w.CertFile != "" {
 		if _, err := tls.LoadX509KeyPair(w.CertFile, w.KeyFile); err != nil {
 			return wire.Errorf(wire.Code_BAD_REQUEST, "cannot load the certificate from %s and %s: %w", w.CertFile, w.KeyFile, err)
@@ -82,6 +85,10 @@ func (n *Node) offerBackupPolicy(ctx context.Context) bool {
 	var policy *wire.BackupPolicy
 	n.cluster.FSM().View(func(st *state.Reader) { policy = st.BackupPolicy() })
 	if store.PolicyWithFlags(policy, own) == policy {
+		return true
+	}
+	if n.cfg.hasPlainBackups() && len(policy.GetKeys()) == 0 && n.isStrict() {
+		n.cfg.Log.Error("the cluster gets no backups from this node's configuration", "err", errPlainBackups)
 		return true
 	}
 	ctx, cancel := context.WithTimeout(ctx, leaderTime)

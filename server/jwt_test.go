@@ -167,6 +167,7 @@ func startCellsWithJWT(t *testing.T) *accessCluster {
 		}
 		cfg.Mux.HandleType("doc:", handlers.SessionType{TTL: time.Hour, Authorize: admitAll, AuthorizeOpen: isAda})
 		cfg.Mux.HandleType("report:", handlers.SessionType{TTL: time.Hour, Authorize: admitAll})
+		addClub(cfg.Mux)
 		cfg.Mux.HandleRead("role", func(v *handlers.View, _ []byte) ([]byte, error) {
 			var claims struct{ Role json.RawMessage }
 			err := json.Unmarshal(v.Identity().Claims, &claims)

@@ -151,7 +151,7 @@ func TestLockOutEndsTheBackupsOfANodesFlags(t *testing.T) {
 	m := startMachines(t)
 	op, target := m.on(0), t.TempDir()
 	n2 := m.enrolWith("n2", m.joinToken(op))
-	m.configs[n2].NonVoter, m.configs[n2].Backups = true, &server.Backups{To: backup.Folder(target)}
+	m.configs[n2].NonVoter, m.configs[n2].Backups = true, &server.Backups{To: backup.Folder(target), AllowPlaintext: true}
 	m.run(n2)
 	m.awaitUploads(target)
 	m.Kill(n2)
@@ -194,7 +194,7 @@ func TestThiefCannotSetThePolicyAcrossALockOut(t *testing.T) {
 	// The thief's request waits in the test of its target until the lock-out is over.
 	ada, done := m.newAdmin("ada"), make(chan error, 1)
 	go func() {
-		_, err := ada.SetBackupPolicy(m.ctx, admin.BackupPolicyChange{Target: new("s3://thief")})
+		_, err := ada.SetBackupPolicy(m.ctx, admin.BackupPolicyChange{Target: new("s3://thief"), EncryptTo: &[]string{}})
 		done <- err
 	}()
 	<-held.reached

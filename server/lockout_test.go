@@ -2,6 +2,7 @@ package server_test
 
 import (
 	"context"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"slices"
@@ -55,6 +56,7 @@ func (m *machines) add(name string) int {
 	i := m.Reserve("")
 	disk := m.t.TempDir()
 	cfg := server.Config{
+		Log:      slog.New(slog.DiscardHandler),
 		Name:     name,
 		Data:     filepath.Join(disk, "data"),
 		PKI:      filepath.Join(disk, "pki"),

@@ -76,6 +76,9 @@ func (n *Node) prepareRedis(context.Context) error {
 		TLS: n.cfg.Redis.TLS, Password: n.cfg.Redis.Password, Budget: n.budget, HeldBytesMax: n.cfg.memory().RedisBytes(),
 		Network: n.cfg.Network, Clock: n.cfg.Clock, Now: n.wall, Log: n.cfg.Log,
 	}
+	if n.cfg.Redis.TLS == nil {
+		config.CheckClient = n.checkPlainClient
+	}
 	if n.cfg.Redis.Authenticate != nil {
 		config.Authenticate = n.authenticateRedisUser
 	}

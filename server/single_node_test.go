@@ -63,7 +63,7 @@ func TestShutdownReportsAFailedUpload(t *testing.T) {
 		target := filepath.Join(t.TempDir(), "backups")
 		rig.Must(t, os.Mkdir(target, 0o700))
 		c := startCluster(t, testcluster.Options{Size: size, Edit: func(_ int, cfg *server.Config) {
-			cfg.Backups = &server.Backups{To: backup.Folder(target), Interval: time.Minute}
+			cfg.Backups = &server.Backups{To: backup.Folder(target), Interval: time.Minute, AllowPlaintext: true}
 		}})
 		op := c.Admin()
 		rig.Eventually(t, "a base", func() bool {

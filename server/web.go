@@ -25,7 +25,7 @@ import (
 type Web struct {
 	// CertFile and KeyFile hold a publicly trusted certificate for the node's
 	// advertised host name. They are reloaded when they change. Without them the
-	// port serves plain HTTP/1.1: for development, or behind a proxy that terminates TLS.
+	// port serves plain HTTP/1.1, and only to its own machine; see Config.AllowPlaintext.
 	CertFile, KeyFile string
 	// OwnHostOnly makes the port refuse, with status 403, each request whose Host header is not an IP address, localhost or
 	// the node's advertised name. That prevents DNS rebinding, in which a web site makes its own name resolve to the node's
@@ -91,13 +91,14 @@ func (n *Node) openWeb(auth *access.Authorizer) (err error) {
 	}
 	n.web.api = n.openHTTPAPI(auth)
 	n.web.gateway, err = web.New(web.Config{
-		CertFile:    w.CertFile,
-		KeyFile:     w.KeyFile,
-		Origins:     n.rules.Origins,
-		Page:        w.Page,
-		Host:        cmp.Or(n.cfg.AdvertiseUser, n.cfg.AdvertiseHost),
-		Proxies:     n.rules.Proxies,
-		OwnHostOnly: w.OwnHostOnly,
+		CertFile:         w.CertFile,
+		KeyFile:          w.KeyFile,
+		Origins:          n.rules.Origins,
+		Page:             w.Page,
+		Host:             cmp.Or(n.cfg.AdvertiseUser, n.cfg.AdvertiseHost),
+		Proxies:          n.rules.Proxies,
+		OwnHostOnly:      w.OwnHostOnly,
+		CheckPlainClient: n.checkWebClient,
 		Handlers: map[string]http.Handler{
 			httpapi.Prefix: n.web.api,
 			app.Path:       n.apps,

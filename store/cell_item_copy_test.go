@@ -60,15 +60,16 @@ func (w *twoCells) changeRandomItem(values map[string]map[string]string) {
 		c.Items[0] = deleteItem(key, old)
 		delete(values[name], key)
 	}
-	if code := w.write("s0", &wire.Write{Collections: []*wire.CollectionChange{c}}); code != wire.Code_OK {
+	payer := wire.UserKey(pick(w.world, []string{"", "bob", "eve"})).Encode()
+	if code := w.write("s0", &wire.Write{Collections: []*wire.CollectionChange{c}, User: payer}); code != wire.Code_OK {
 		w.t.Fatal(code)
 	}
 }
 
-// storedItems returns the sorted keys and values of all items in a cell's engine, without their spaces.
+// storedItems returns the sorted keys and values of all items and their payers in a cell's engine, without their spaces.
 func storedItems(c *testCell) (list []string) {
 	for _, row := range storetest.Entries(c.s.engine) {
-		if storetest.TableOf(row.Key) == state.ItemsID {
+		if id := storetest.TableOf(row.Key); id == state.ItemsID || id == state.ItemPayersID {
 			_, key := table.Key(row.Key[1:]).CutUint()
 			list = append(list, fmt.Sprintf("%q=%q", key, row.Value))
 		}

@@ -139,10 +139,10 @@ func applyDeliverMessages(tx *state.Tx, c *wire.DeliverMessages, res *wire.Resul
 }
 
 // isFinalFailure reports whether the code with which another cell has refused a message is final, so that the message
-// goes back to its sender instead of being retried. That is so if the receiver does not exist, or a quota prevents
-// opening it.
+// goes back to its sender instead of being retried. That is so if the receiver does not exist or has another opener, or
+// a quota prevents opening it.
 func isFinalFailure(code wire.Code) bool {
-	return code.IsGone() || code == wire.Code_QUOTA_EXCEEDED
+	return code.IsGone() || code == wire.Code_QUOTA_EXCEEDED || code == wire.Code_SESSION_EXISTS
 }
 
 // acceptMessage adds a message from another cell to its inbox, and opens the receiver first if the message asks for
@@ -166,6 +166,8 @@ func acceptMessage(tx *state.Tx, m *wire.Message) *wire.Receipt {
 		if s.FirstEpoch != m.GetFromEpoch() {
 			return &wire.Receipt{Code: wire.Code_UNKNOWN_SESSION}
 		}
+	case hasOtherOpener(tx, s, m):
+		return &wire.Receipt{Code: wire.Code_SESSION_EXISTS}
 	case sent.IsBefore(s.Opened) && !isMeantFor(s, m):
 		return &wire.Receipt{Code: wire.Code_UNKNOWN_SESSION}
 	case tx.Summarize(s).FailedWork > 0 && exceedsShareOfInbox(tx, m): // it would hold back all messages of its cell
@@ -211,6 +213,9 @@ func applySettleMessages(tx *state.Tx, c *wire.SettleMessages, res *wire.Result)
 				code,
 				"a quota keeps the receiver from opening, or from taking more of these messages",
 			)
+		case code == wire.Code_SESSION_EXISTS:
+			state.Outgoing.Delete(tx, m)
+			returnMessage(tx, firstValidWorker(tx), m, code, otherOpenerText)
 		case isFinalFailure(code):
 			state.Outgoing.Delete(tx, m)
 			returnMessage(tx, firstValidWorker(tx), m, code, "the receiver does not exist, or its id was opened later")

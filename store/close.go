@@ -118,7 +118,7 @@ func finishExpiry(tx *state.Tx, s *state.Session) {
 }
 
 // endSession removes a session that was closed or has expired. It aborts the session's migration with the given note as
-// the reason (H5), lifts the revocation of all its clients, and returns the messages in its inbox to their senders. It
+// the reason (H5), lifts the revocation of all its clients, lists its begun tasks, and returns the messages in its inbox. It
 // keeps the given code on record for a while, so that later requests learn how the session ended, and a delayed Open
 // cannot create it again (S10).
 func endSession(tx *state.Tx, s *state.Session, why wire.Code, note string) {
@@ -127,6 +127,9 @@ func endSession(tx *state.Tx, s *state.Session, why wire.Code, note string) {
 		return
 	}
 	abortMigrationOf(tx, s, note)
+	if s.HasTimers() {
+		listBegunTasks(tx, s, cmp.Or(s.Owner.Worker, firstValidWorker(tx)), why)
+	}
 	tx.RemoveSession(s, true)
 	tx.LiftRevocation(s.ID, "")
 	for _, m := range tx.Inbox(s.ID, 0, -1) {

@@ -108,6 +108,8 @@ func sendMessages(tx *state.Tx, s *state.Session, sends []*wire.Message) {
 		// A message must not overtake earlier messages of its sender that still wait in the outgoing queue.
 		case missing == wire.Code_OTHER_CELL, tx.Cells().OutgoingQueues(m.From, m.To).OfSender.Count > 0:
 			sendThroughCourier(tx, m)
+		case exists && hasOtherOpener(tx, tx.Header(m.To), m):
+			returnMessage(tx, s.Owner.Worker, m, wire.Code_SESSION_EXISTS, otherOpenerText)
 		case exists:
 			enqueueMessage(tx, m)
 		case m.Open != nil:
@@ -141,12 +143,19 @@ func returnMessage(tx *state.Tx, reporter string, m *wire.Message, failure wire.
 		enqueueMessage(tx, m)
 	case first && sender == nil && tx.MissingSessionCode(m.From) == wire.Code_OTHER_CELL:
 		enqueueOutgoing(tx, m)
-	case tx.MayKeepDeadLetter(m):
-		state.DeadLetters.Put(tx, m)
-		tx.Emit(state.Event{Kind: state.EventDeadLetter, Worker: reporter, Message: m})
 	default:
-		tx.Emit(state.Event{Kind: state.EventMessageDropped, Worker: reporter, Message: m})
+		keepDeadLetter(tx, reporter, m)
 	}
+}
+
+// keepDeadLetter stores m if there is space, and has the worker with the id reporter report it.
+func keepDeadLetter(tx *state.Tx, reporter string, m *wire.Message) {
+	kind := state.EventMessageDropped
+	if tx.MayKeepDeadLetter(m) {
+		state.DeadLetters.Put(tx, m)
+		kind = state.EventDeadLetter
+	}
+	tx.Emit(state.Event{Kind: kind, Worker: reporter, Message: m})
 }
 
 // applyDeliveryWrite applies the Write of the handler that has received a message from another session, and removes the
@@ -203,6 +212,8 @@ func applyResolveDeadLetter(tx *state.Tx, c *wire.ResolveDeadLetter, res *wire.R
 func sendAgain(tx *state.Tx, m *wire.Message) wire.Code {
 	m.Failure, m.FailureText = wire.Code_OK, ""
 	switch missing := tx.MissingSessionCode(m.To); {
+	case m.TaskKey != "":
+		return wire.Code_BAD_REQUEST
 	case !hasCapacityToSend(tx, m.From, []*wire.Message{m}):
 		return wire.Code_INBOX_FULL
 	case tx.HasSession(m.To):

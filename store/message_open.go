@@ -17,6 +17,15 @@ import (
 // a budget or a quota has refused the new session.
 const notOpenedText = "the receiver does not exist, and there is no room to open it"
 
+const otherOpenerText = "the receiver exists, and was not opened with the identity that the message names"
+
+// hasOtherOpener reports whether the message m would open its receiver s with another identity than s has. Whoever has taken
+// the id must not get what is meant for that user (P7).
+func hasOtherOpener(tx *state.Tx, s *state.Session, m *wire.Message) bool {
+	identity := m.GetOpen().GetIdentity()
+	return identity != "" && identity != s.Identity && tx.IsFinal(7)
+}
+
 // isValidOpen reports whether the options with which a message asks to open its receiver are well formed. o is nil, and
 // valid, for a message that opens nothing.
 func isValidOpen(o *wire.MessageOpen) bool {

@@ -76,3 +76,31 @@ func TestPushWithoutItsRecipientIsRefused(t *testing.T) {
 		t.Errorf("got %v", code)
 	}
 }
+
+func openingFor(to, identity string) *wire.Message {
+	m := opening(to, "")
+	m.Open.Identity = identity
+	return m
+}
+
+// P7: whoever has taken an id does not get the messages that are meant for another user.
+func TestMessageForAnotherOpenerReturns(t *testing.T) {
+	h := newRoom(t)
+	h.ok(as("eve", 0, h.openCmd("cart", "w1")))
+	for _, m := range []*wire.Message{openingFor("cart", "bob"), openingFor("cart", "eve"), opening("cart", "")} {
+		h.ok(h.sendBy("ada", m))
+	}
+	returned := h.s.Inbox("s", 0, -1)
+	if len(h.s.Inbox("cart", 0, -1)) != 2 || len(returned) != 1 || returned[0].Failure != wire.Code_SESSION_EXISTS {
+		t.Errorf("these messages have returned: %v", returned)
+	}
+}
+
+func TestMessageForAnotherOpenerReturnsFromAnotherCell(t *testing.T) {
+	c, from, to := newTrioWithoutReceiver(t)
+	c.deliver(c.sendFromB(from, openingFor(to, "eve"), openingFor(to, "bob")))
+	returned := c.cells[1].Inbox(from, 0, -1)
+	if len(c.cells[0].Inbox(to, 0, -1)) != 1 || len(returned) != 1 || returned[0].Failure != wire.Code_SESSION_EXISTS {
+		t.Errorf("these messages have returned: %v", returned)
+	}
+}

@@ -68,7 +68,7 @@ func mayOpen(tx *state.Tx, s *state.Session, kind writeKind) bool {
 // fitsQuota reports whether the payer can afford a Write that makes its session grow by so many bytes.
 func (p *writePlan) fitsQuota(tx *state.Tx, s *state.Session, c *wire.Write, grown int) bool {
 	b := &p.bill
-	bytes := p.paidGrowth(tx, s, grown) + b.paidMessageBytes
+	bytes := p.paidGrowth(tx, s, c, grown) + b.paidMessageBytes
 	if bytes <= 0 {
 		return true
 	}
@@ -94,11 +94,14 @@ func (p *writePlan) fitsQuota(tx *state.Tx, s *state.Session, c *wire.Write, gro
 }
 
 // paidGrowth returns the part of the session's growth that counts against the payer's quota. It may be negative.
-func (p *writePlan) paidGrowth(tx *state.Tx, s *state.Session, grown int) int {
+func (p *writePlan) paidGrowth(tx *state.Tx, s *state.Session, c *wire.Write, grown int) int {
 	// What others have paid for is refunded to them. If it paid for messages too, a full user could move their data away for ever.
 	refundedToOthers := 0
 	if p.stored < 0 && p.bill.paidMessageBytes > 0 {
 		refundedToOthers = max(0, -p.stored-tx.PaidBytes(s, p.bill.guest))
+	}
+	if changes := c.ResolvedCollections(); setsItems(changes) { // or a full user could take over the items of others for ever
+		refundedToOthers = max(refundedToOthers, tx.ItemBytesOfOthers(s, changes, p.bill.guest))
 	}
 	switch {
 	case s.Closing: // only its messages outlast the session

@@ -42,9 +42,10 @@ type Recovery struct {
 	// RedisBudget and DiskBudget are the new cluster's limits on the bytes of the Redis keys, and of all data. 0
 	// keeps the former limit.
 	RedisBudget, DiskBudget uint64
-	// NoBackups removes the destination from the backup policy. Set it for a copy of a cluster, which must not upload
-	// to the backup storage of the original.
+	// NoBackups removes the destination from the backup policy.
 	NoBackups bool
+	// IsCopy is set if the new cluster runs beside its original. It has no API tokens, and its alarms and tasks wait for an operator.
+	IsCopy bool
 	// PredatesLockOut is set if the state is older than a lock-out, in which an operator has shut a stolen machine out
 	// of the cluster. The thief may have changed its settings. So backups are paused, and all access rules are removed
 	// unless they are those of the founding.
@@ -55,6 +56,7 @@ type Recovery struct {
 	PausesTTLs bool
 	// EndsLogins removes all logins of web servers. The state may have logins that have ended since, and replaced cookies.
 	EndsLogins bool
+	Later      LaterAccess
 }
 
 // RecoverAsNewCluster turns the state into the state of a new cluster, in which no node of the former cluster can act.
@@ -118,6 +120,10 @@ func (s *Store) RecoverAsNewCluster(b Recovery) error {
 			}
 		}
 	})
+	revoked := b.Later.apply(tx)
+	if b.IsCopy {
+		isolateCopy(tx)
+	}
 	beginNewChain(tx, b)
 	endMigrationsAndJobs(tx, why)
 	for _, w := range tx.Workers() { // a worker that registers again becomes active
@@ -129,7 +135,7 @@ func (s *Store) RecoverAsNewCluster(b Recovery) error {
 		s.takeParcelsBack(tx)
 		beginCellRecovery(tx, b, newCluster)
 	}
-	s.recoverSessions(tx, b)
+	s.recoverSessions(tx, b, revoked)
 	refuseImports(tx)
 	for _, t := range tx.JoinTokens() { // they name the former cluster
 		state.JoinTokens.Delete(tx, t)
@@ -166,8 +172,8 @@ func endMigrationsAndJobs(tx *state.Tx, why string) {
 	tx.Flush()
 }
 
-// recoverSessions calls markRecovered for every session, and stores the changes in batches.
-func (s *Store) recoverSessions(tx *state.Tx, b Recovery) {
+// recoverSessions calls markRecovered for every session, and stores the changes in batches. It ends the logins of revoked users.
+func (s *Store) recoverSessions(tx *state.Tx, b Recovery, revoked map[string]bool) {
 	recordsPause := b.PausesTTLs && tx.WallClock() != nil
 	for batch, _ := nextSessions(tx, ""); len(batch) > 0; batch, _ = nextSessions(tx, batch[len(batch)-1].ID) {
 		waitBytes := 0
@@ -176,9 +182,13 @@ func (s *Store) recoverSessions(tx *state.Tx, b Recovery) {
 				batch = batch[:i]
 				break
 			}
-			if b.EndsLogins && header.IsLogin() {
+			if header.IsLogin() && (b.EndsLogins || revoked[header.User]) {
 				endLogin(tx, header)
 				continue
+			}
+			if b.IsCopy && header.HasTimers() {
+				holdWork(tx, header, b.WallUS)
+				waitBytes += header.StateBytes()
 			}
 			switch {
 			case recordsPause:

@@ -59,7 +59,10 @@ func applyRenewSession(tx *state.Tx, c *wire.RenewSession, res *wire.Result) {
 		res.Code = wire.Code_SESSION_EXPIRED
 	case s.IsExpiring:
 		res.Code = wire.Code_RETRY
-	case !s.IsInUse():
+	case s.IsInUse():
+	case c.GetPostpones():
+		s.PostponeExpiry(tx.TimeUS())
+	default:
 		s.TTLUS = max(s.TTLUS, c.GetTtlUs())
 		s.RenewTTL(tx.TimeUS())
 	}

@@ -58,3 +58,20 @@ func TestRenewSession(t *testing.T) {
 		t.Errorf("the owner's copy is stale: the session has changed at %d", got)
 	}
 }
+
+func TestStrangersPostponeAnExpiryByADay(t *testing.T) {
+	const hour = 3600 * second
+	h := newHarness(t)
+	h.ok(with(h.openCmd("s", "w1"), func(c *wire.Command) { c.GetOpen().TtlUs = 8 * hour }))
+	renew := func(postpones bool) {
+		h.ok(commandOf(&wire.RenewSession{Session: "s", FirstEpoch: h.row("s").FirstEpoch, Postpones: postpones}))
+	}
+	for range 2 {
+		renew(false)
+		for range 8 {
+			h.tick(4 * hour)
+			renew(true)
+		}
+		h.wantTTL(8*hour, (9+24-32)*hour)
+	}
+}

@@ -24,7 +24,9 @@ func (w *twin) exchange(r, old *wire.SessionRow, c *wire.Write) {
 	w.sessions[r.Id] = old
 	for _, m := range c.Sends {
 		m.From, m.FromEpoch = r.Id, r.FirstEpoch
-		if w.sessions[m.To] == nil && m.Open != nil {
+		if to, named := w.sessions[m.To], m.GetOpen().GetIdentity(); to != nil && named != "" && named != to.Identity && w.isStrict() {
+			m.Failure, m.FailureText = wire.Code_SESSION_EXISTS, otherOpenerText
+		} else if to == nil && m.Open != nil {
 			if m.Failure = w.openFor(r, m); m.Failure != wire.Code_OK {
 				m.FailureText = notOpenedText
 			}
@@ -100,6 +102,9 @@ func (w *twin) resolveDeadLetter(c *wire.ResolveDeadLetter) *wire.Result {
 	}
 	if !c.Discard {
 		m := w.deadLetters[i]
+		if m.TaskKey != "" {
+			return code(wire.Code_BAD_REQUEST)
+		}
 		if w.sessions[m.To] == nil {
 			return code(w.gone(m.To))
 		}
@@ -134,6 +139,25 @@ func (w *twin) removeMessage(m *wire.Message, failure wire.Code, text string) {
 		})
 	} else if failure != wire.Code_OK && m.From != "" && twinCharge(w.deadLetters) <= w.cluster.DiskBudget/16 {
 		w.deadLetters = append(w.deadLetters, m)
+	}
+}
+
+func (w *twin) isStrict() bool { return w.cluster.FeatureLevel >= 7 }
+
+func (w *twin) listBegunTasks(r *wire.SessionRow, why wire.Code) {
+	for _, t := range r.Timers {
+		if !w.isStrict() || !t.Id.IsTask() || t.Attempt == nil && t.GetState().GetAttempts() == 0 {
+			continue
+		}
+		id := w.epoch()
+		if twinCharge(w.deadLetters) <= w.cluster.DiskBudget/16 {
+			w.deadLetters = append(w.deadLetters, &wire.Message{
+				Id: id, From: r.Id, FromEpoch: r.FirstEpoch, To: r.Id, Method: t.Id.Name, Failure: why,
+				User:    wire.UserKey(r.Identity).Encode(),
+				Cause:   xxhash.Sum64(w.cluster.ClusterId) + id,
+				TaskKey: wire.IdempotencyKey(r.Id, wire.ClientOfTask(t.Id), t.GetState().GetCause()),
+			})
+		}
 	}
 }
 

@@ -1107,6 +1107,7 @@ func (w *twin) ack(r *wire.SessionRow, c *wire.Ack) *wire.Result {
 func (w *twin) retire(r *wire.SessionRow, why wire.Code, note string) *wire.Result {
 	delete(w.revocations, r.Id+"\x00")
 	w.endOf(r, note)
+	w.listBegunTasks(r, why)
 	w.moveRecordsToTable(r.Id, 0)
 	delete(w.sessions, r.Id)
 	for _, m := range w.inbox(r.Id) {

@@ -57,13 +57,13 @@ func withoutClaims(g *wire.Grant) *wire.Grant {
 // isInternal reports whether the request's caller may call internal methods.
 func (r *request) isInternal() bool { return r.permission == wire.Permission_PERMISSION_INTERNAL }
 
-// claims returns the claims of the credentials with which a client has sent the request, or nil.
-func (r *request) claims() []byte {
+// grant returns the authorization of the client that has sent the request, or nil.
+func (r *request) grant() *wire.Grant {
 	switch {
 	case r.external != nil:
-		return r.external.caller.GetGrant().GetClaims()
+		return r.external.caller.GetGrant()
 	case r.att != nil:
-		return r.att.grant.GetClaims()
+		return r.att.grant
 	}
 	return nil
 }

@@ -286,7 +286,7 @@ func (s *session) deactivate(code wire.Code, message string) {
 	s.act, s.stale, s.held = nil, false, nil
 	s.wakeup.stop()
 	s.memory.releaseHolding()
-	s.retries, s.upgrade = nil, upgrade{}
+	s.retries, s.sweeps, s.upgrade = nil, nil, upgrade{}
 	s.inbox.pending = false
 	s.streams = streams.Table{}
 	s.refuseNodeCalls()

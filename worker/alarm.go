@@ -58,11 +58,18 @@ func (src timerSource) offer(b *batch) {
 		}
 		return
 	}
-	t, isBehind := b.s.keepOrder(t)
+	due := t
+	t, isBehind := b.s.keepOrder(due)
+	if t == due && !isBehind {
+		if t = b.s.sweepBefore(due); t == nil {
+			src.offer(b)
+			return
+		}
+	}
 	if !t.GetId().IsTask() && !t.GetId().IsStream() && !b.takeTurn(t.Caller()) {
 		return
 	}
-	r := b.newTimerRequest(t, isBehind)
+	r := b.newTimerRequest(t, t != due && t.PausesAfterFailure(), isBehind)
 	if r == nil { // the local replica lags
 		b.s.pauseFor(laneOfTimer(t), workRetry)
 		b.s.wakeAfter(workRetry)
@@ -77,13 +84,13 @@ func (src timerSource) offer(b *batch) {
 	b.add(r)
 }
 
-// newTimerRequest returns the request for the work of a due timer, or nil if that cannot be read yet. isBehind is a
-// result of keepOrder. s.mu is held.
-func (b *batch) newTimerRequest(t *wire.Timer, isBehind bool) *request {
+// newTimerRequest returns the request for the work of a due timer, or nil if that cannot be read yet. isEarly is set
+// if the timer runs in place of a later one, and isBehind is a result of keepOrder. s.mu is held.
+func (b *batch) newTimerRequest(t *wire.Timer, isEarly, isBehind bool) *request {
 	switch id := t.GetId(); {
 	case !id.IsRetry():
 		run := &alarmRun{alarm: t, state: handler.CloneState(t), isBehind: isBehind}
-		run.isEarly = b.s.w.failedBeforeApp(t)
+		run.isEarly = isEarly || b.s.w.failedBeforeApp(t)
 		return &request{
 			work: run, dueUS: t.GetDueUs(),
 			origin: handler.FromAlarm, method: id.GetName(), seq: t.GetState().GetCause(), causedBy: t.Caller(),
@@ -99,7 +106,7 @@ func (b *batch) newTimerRequest(t *wire.Timer, isBehind bool) *request {
 // becomes due, or 0 if no timer lies in the future. s.mu is held.
 func (s *session) findDueTimer() (due *wire.Timer, next time.Duration) {
 	at := s.w.cfg.LogTime()
-	waiting := s.w.taskQueue.listWaitingUsers(s.id)
+	waiting := s.w.taskQueue.listWaitingGroups(s.id)
 	for _, t := range s.act.timers {
 		switch in := time.Duration(int64(t.GetDueUs()-at)) * time.Microsecond; {
 		case waiting.haveTask(s.act, t):
@@ -126,7 +133,7 @@ func (s *session) mayRunNow(t *wire.Timer) bool {
 // turn. It returns 0 if a task has lost its runner, and math.MaxUint64 if there is no timer. s.mu is held.
 func (s *session) nextTimerUS() uint64 {
 	next := uint64(math.MaxUint64)
-	waiting := s.w.taskQueue.listWaitingUsers(s.id)
+	waiting := s.w.taskQueue.listWaitingGroups(s.id)
 	for _, t := range s.act.timers {
 		if s.w.hasLostRunner(t) {
 			return 0

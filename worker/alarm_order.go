@@ -12,7 +12,7 @@ import (
 
 // Late alarms keep the order of their first due times (T4). An app's alarm that is due does not overtake an earlier alarm
 // of its session that waits for the app, or that has failed and not yet met the app which has connected last. The latter
-// is then tried early. Any other failed alarm keeps its pause, and holds back no other.
+// is then tried early. Any other failed alarm keeps its pause, unless one of its name is due; see alarm_sweep.go.
 
 const (
 	// earlyWakesPerPoll bounds the sessions that one poll wakes for early tries, which makes 100 a second.

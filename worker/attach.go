@@ -53,6 +53,10 @@ func (c *localClient) Detach()      { c.w.detachClient(c.att, c.session) }
 
 func (c *localClient) Attach(f *wire.AttachReq, loc *wire.Location) bool {
 	att := c.att
+	if err := c.w.recheckPass(c.session, att); err != nil {
+		endWithError(att.link, err)
+		return false
+	}
 	attached := make(chan bool, 1)
 	o := c.newOp(f, loc, attached)
 	o.att = att

@@ -11,6 +11,10 @@ func (s *session) addClient(att *attachment) {
 	s.queues[att.name] = q
 	s.memory.invalidate()
 	s.w.access.addClient(s, att)
+	if att.grant.GetLogin() != nil {
+		s.review.clients++
+		s.scheduleReview()
+	}
 	if att.listens {
 		q.place = s.order.PushBack(q)
 	} else {
@@ -27,6 +31,9 @@ func (s *session) removeClient(client string) {
 		s.memory.user = q.att.grant.Key()
 		s.memory.invalidate()
 		s.w.access.removeClient(q.att)
+		if q.att.grant.GetLogin() != nil {
+			s.review.clients--
+		}
 		s.leaveRoom(q.att, ReconnectGrace)
 		s.endSubscriptions(q.att)
 		if q.att.listens && len(s.queues) == 0 { // the last listener leaves a whole TTL behind

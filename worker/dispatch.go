@@ -3,16 +3,18 @@ package worker
 import (
 	"bytes"
 	"slices"
+	"strings"
 
 	"google.golang.org/protobuf/proto"
 
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/internal/wire/kv"
 	"github.com/baton-cluster/baton/store/state"
 	"github.com/baton-cluster/baton/worker/handler"
 )
 
 // checkMethod returns a request's method, or an error if the caller cannot call it.
-func (w *Worker) checkMethod(r *request) (handler.Method, error) {
+func (w *Worker) checkMethod(v *handler.View, r *request) (handler.Method, error) {
 	m := w.app.Method(r.method)
 	r.caller.methodExists = m.Kind != 0 && !m.Remote
 	switch {
@@ -24,8 +26,25 @@ func (w *Worker) checkMethod(r *request) (handler.Method, error) {
 			"method %q is internal: it needs the permission internal and the whole secret, or Node.Call",
 			r.method,
 		)
+	case strings.HasPrefix(r.method, kv.MethodPrefix) && !r.isInternal() && w.belongsToApp(v):
+		// A client could forge the app's pushes, and fill the session's state.
+		return m, wire.Errorf(wire.Code_PERMISSION_DENIED, "in a session of an app, %s needs the permission internal", r.method)
 	}
 	return m, nil
+}
+
+// belongsToApp reports whether an app may serve a session, has ever served its type, or has stored state in it. No app needs
+// to be connected, and this node needs no port for apps.
+func (w *Worker) belongsToApp(v *handler.View) (yes bool) {
+	id := v.Session()
+	if wire.TypePrefix(id) == "" {
+		return false
+	}
+	for range v.Scan(wire.AppPrefix, "") {
+		return true
+	}
+	w.cfg.View(func(st *state.Reader) { yes = st.HasAppToken(id) || st.HasHadApp(id) })
+	return yes
 }
 
 // mayCrashNode reports whether a request runs the application's code in this process.
@@ -68,7 +87,7 @@ func (w *Worker) dispatch(tx *handler.Tx, r *request, payload []byte) (_ []byte,
 	case r.origin == handler.FromNode && (r.method == wire.AckMethod || r.method == wire.CreateMethod):
 		return nil, nil
 	default:
-		if _, err := w.checkMethod(r); err != nil {
+		if _, err := w.checkMethod(tx.View(), r); err != nil {
 			return nil, err
 		}
 		if err := r.checkAttempt(tx); err != nil {
@@ -104,7 +123,7 @@ func (w *Worker) runQuery(v *handler.View, r *request) (_ []byte, err error) {
 	if r.isNodesRead() {
 		return r.serveRead(v)
 	}
-	m, err := w.checkMethod(r)
+	m, err := w.checkMethod(v, r)
 	switch {
 	case err != nil:
 		return nil, err

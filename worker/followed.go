@@ -78,6 +78,11 @@ func (w *Worker) FollowedQueries() int { return int(w.followed.Load()) }
 
 // noteChange makes the session's followed queries run again. s.mu is held.
 func (s *session) noteChange() {
+	s.scheduleReview()
+	s.rerunFollowedQueries()
+}
+
+func (s *session) rerunFollowedQueries() {
 	all := s.followed
 	if all == nil {
 		return

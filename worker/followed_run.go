@@ -131,7 +131,7 @@ func (f *followedQuery) runOnce(reportsNoApp bool) followedStep {
 	switch {
 	case f.ctx.Err() != nil:
 		return next
-	case reply == nil:
+	case reply == nil, f.att.awaitsAnswer:
 	case !f.isNew(reply):
 		f.s.w.counters.add(FollowUnchanged)
 	case !f.maySend():
@@ -171,7 +171,7 @@ func (f *followedQuery) bind() (*read, followedStep) {
 		return nil, followedStep{}
 	}
 	next := followedStep{changed: s.followed.nextChange()}
-	if !s.runsFollowedQueries() {
+	if !s.runsFollowedQueries() || att.awaitsAnswer {
 		return nil, next
 	}
 	r := &request{
@@ -194,7 +194,9 @@ func (f *followedQuery) bind() (*read, followedStep) {
 		s.startQueriesAfterResult(s.queues[att.name])
 		return nil, next
 	}
-	return s.bindClientQuery(r, c), next
+	rd := s.bindClientQuery(r, c)
+	rd.isFollowed = true
+	return rd, next
 }
 
 // runHandler runs the query's handler, and returns its outcome. It returns nil if the run has none.

@@ -53,7 +53,7 @@ func (run *handlerRun) handlerRequest() handler.Request {
 		IsUpgrade:   run.req.origin == handler.FromUpgrade,
 		IsOfBackend: run.req.origin == handler.FromNode,
 		Permission:  run.req.permission,
-		Claims:      run.req.claims(),
+		Claims:      run.req.grant().GetClaims(),
 		Tab:         run.req.tab,
 		User:        run.req.user(),
 		Caller:      run,
@@ -72,7 +72,7 @@ func (b *batch) invokeHandler(r *request, client, identity string) (w *wire.Writ
 	r.external.adjustFence(&run.fence, b.act)
 	if outcomes := r.step.GetSteps().GetOutcomes(); len(outcomes) > 0 { // all runs of a commit have one cause (P3)
 		task := r.attemptRef.GetTask()
-		run.fence.Client = "task " + task.Label() + " " + outcomes[0].GetKey()
+		run.fence.Client = wire.ClientOfTask(task) + " " + outcomes[0].GetKey()
 		run.fence.Seq = b.act.causeOf(task)
 	}
 	span := b.s.w.startSpan(spanKinds[r.origin], r, &run.fence)
@@ -154,6 +154,10 @@ func (run *handlerRun) runUnlessAbandoned(tx *handler.Tx) ([]byte, error) {
 	}
 	run.began, run.before = now, batchPrefix{run.batch.cmds, run.batch.spans}
 	run.batch.current.Store(run)
+	if err := run.recheckBeforeCall(tx); err != nil {
+		run.batch.current.Store(nil)
+		return nil, cmp.Or(r.caller.markHandlerReturned(clock.Now()), err)
+	}
 	limit := w.startTimeLimit(&run.fence, r, false)
 	// Pass a copy of the payload: the handler may modify it, and may run again.
 	payload, err := w.dispatch(tx, r, bytes.Clone(r.payload))

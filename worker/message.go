@@ -219,6 +219,11 @@ func (w *Worker) reportDeadLetter(e state.Event) {
 		w.counters.add(MessageDropped)
 		text = "an undeliverable message is dropped, because there are too many dead letters"
 	}
+	if m.GetTaskKey() != "" {
+		w.cfg.Logger.Error("a session has ended with a task that had begun: see baton session dead-letters",
+			"session", m.GetFrom(), "task", m.GetMethod(), "idempotency_key", m.GetTaskKey(), "is_listed", e.Kind == state.EventDeadLetter)
+		return
+	}
 	w.cfg.Logger.Error(
 		text,
 		"from", m.GetFrom(),

@@ -1,8 +1,6 @@
 package worker
 
 import (
-	"fmt"
-
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/wire/kv"
 	"github.com/baton-cluster/baton/store/state"
@@ -140,7 +138,7 @@ func (x *externalCall) adjustFence(f *handler.Fence, act *activation) {
 		f.Identity = x.caller.GetGrant().GetIdentity()
 	}
 	if k := x.keyed; k != nil {
-		f.Client, f.Seq = fmt.Sprintf("key %016x%016x", k.GetKeyHigh(), k.GetKeyLow()), 1
+		f.Client, f.Seq = k.Client(), 1
 		if !x.caller.GetBackend() {
 			f.Seq = act.opening
 		}

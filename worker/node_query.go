@@ -42,6 +42,7 @@ func (q nodeQuery) serve(ctx context.Context) (*wire.CallResp, error) {
 
 func (q nodeQuery) bindAndRun(ctx context.Context) (*wire.CallResp, error) {
 	if !q.reserveMemory() {
+		q.w.renewals.noteUse(q.sum)
 		return nil, errNoMemory
 	}
 	rd, err := q.bindToActivation(ctx)

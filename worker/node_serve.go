@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/internal/wire/kv"
 	"github.com/baton-cluster/baton/store/state"
 	"github.com/baton-cluster/baton/worker/handler"
 	"github.com/baton-cluster/baton/worker/ingress"
@@ -46,6 +47,9 @@ func (n NodeCalls) Serve(ctx context.Context, from string, f *wire.CallReq) (*wi
 		q := nodeQuery{w: w, sum: sum, client: client, req: n.newRequest(sum.ID, f.GetQuery())}
 		if x := q.req.external; x != nil {
 			if err := w.shedder.refuse(w.demandOfQuery(sum.ID, q.req, x.caller.Key())); err != nil {
+				if q.req.method != kv.MethodPeek {
+					w.renewals.noteUse(sum)
+				}
 				return &wire.CallResp{Replies: []*wire.Reply{refusalOf(err)}}, nil
 			}
 		}
@@ -107,6 +111,7 @@ func (n NodeCalls) serveCalls(
 			return
 		}
 		if !s.admitsNodeRequest(sum, l.reqs[0]) {
+			n.w.renewals.noteUse(sum)
 			l.end(errNoMemory)
 			s.removeIfIdle()
 			return

@@ -25,6 +25,9 @@ func (s *session) sendAllPushes() {
 
 // sendPushes sends one client its unsent pushes. s.mu is held.
 func (s *session) sendPushes(att *attachment) {
+	if att.awaitsAnswer {
+		return
+	}
 	if lags := att.pushes.Deliver(&s.act.outbox, pastPushes{s}); lags {
 		pastPushes{s}.sendAfterCatchUp()
 	}

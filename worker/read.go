@@ -39,7 +39,11 @@ type read struct {
 	lastPush wire.PushCursor
 	// refusal, if set, is the query's outcome, and its handler does not run.
 	refusal *wire.Error
-	resp    wire.Response
+	// isFollowed is set for a run of a followed query, whose user counts as a listener.
+	isFollowed bool
+	// lacksAnswer is set if the handler has not run because the authorization hook has failed.
+	lacksAnswer bool
+	resp        wire.Response
 	// kind and frame wrap resp for sending. They are stored here to save allocations.
 	kind  wire.ServerFrame_Response
 	frame wire.ServerFrame
@@ -216,7 +220,7 @@ var errRetry = wire.Errorf(wire.Code_RETRY, "retry")
 // handler's error. A run has no outcome if its state could not be read, or if it has failed while the worker stopped,
 // which cancels the handler's context.
 func (rd *read) interruption(handlerErr error) error {
-	if handlerErr != nil && rd.run.w.ctx.Err() != nil {
+	if rd.lacksAnswer || handlerErr != nil && rd.run.w.ctx.Err() != nil {
 		return errRetry
 	}
 	return rd.state.failure()
@@ -267,6 +271,9 @@ func (rd *read) runHandler() (_ []byte, err error) {
 	}
 	if rd.refusal != nil {
 		return nil, rd.refusal
+	}
+	if err := rd.recheckBeforeQuery(); err != nil {
+		return nil, err
 	}
 	if w.isSuspect(rd.act, r) {
 		ctx := rd.view.Context()

@@ -101,11 +101,13 @@ type session struct {
 	turn        int // the index in Worker.sources of the source that was asked last
 	upgrade     upgrade
 	retries     map[lane]*retry
-	triesEarly  bool // the failed alarms are tried now, because an app has connected; see alarm_order.go
+	triesEarly  bool                  // the failed alarms are tried now, because an app has connected; see alarm_order.go
+	sweeps      map[string]alarmSweep // by the alarms' name
 	overQuota   overQuota
 	wakeup      wakeup
 	calls       []*callList // queued calls from other nodes and from this one, oldest first
 	inbox       inbox
+	review      accessReview
 	guard       *crashGuard // nil unless the last two owners have crashed; see guardFor
 	streams     streams.Table
 	followed    *followedQueries // nil unless a client follows a query
@@ -181,6 +183,10 @@ type attachment struct {
 	permission wire.Permission
 	expiry     env.Timer // ends the stream when the client's credentials expire; nil if they never do
 	hasExpired bool      // the client's credentials have expired
+	// awaitsAnswer is set while the client gets no pushes and no followed replies, because the authorization hook gives no
+	// answer. trustedUntil is when that begins for a connected client, or 0; see access_recheck.go.
+	awaitsAnswer bool
+	trustedUntil time.Duration
 	// successor and spread are the hints for a crash of this node that the client got last: the node to reconnect to,
 	// and the period over which clients spread their reconnects.
 	successor      endpoint

@@ -103,6 +103,8 @@ func (b *batch) fail(r *request, err error) {
 	if !r.policy.hasCaller {
 		b.s.retryOf(r.lane).refusal = nil
 		b.s.backOff(r, workRetryMax)
+	} else if r.isUse() && !wire.CodeOf(err).IsGone() {
+		b.s.w.renewals.noteUseOf(b.s.id) // trouble must not let a session in use expire (P12)
 	}
 	r.work.finish(b, r, nil, err)
 }
@@ -111,9 +113,6 @@ func (b *batch) fail(r *request, err error) {
 // the request's policy decides between a retry and a failure. Any other error fails the request.
 func (b *batch) handleRunError(r *request, err error) {
 	notRun, ok := err.(handler.NotRunError)
-	if ok && r.policy.hasCaller && wire.CodeOf(notRun.Err) == wire.Code_NO_APP && r.isUse() {
-		b.s.w.renewals.noteUseOf(b.s.id) // a missing app must not let a session in use expire (P12)
-	}
 	switch {
 	case !ok:
 		b.fail(r, err)

@@ -54,10 +54,10 @@ func (w *Worker) checkAttempts(session string) {
 	}
 }
 
-// userOfTask returns the user in whose share a task runs. The opener stands in for ticks, hooks and back ends, because a
+// groupOfTask returns the group in whose share a task runs. The opener stands in for ticks, hooks and back ends, because a
 // user can cause their tasks too.
-func (a *activation) userOfTask(t *wire.Timer) wire.CallerKey {
-	return cmp.Or(t.Caller(), wire.UserKey(a.opener))
+func (a *activation) groupOfTask(t *wire.Timer) taskGroup {
+	return taskGroup{cmp.Or(t.Caller(), wire.UserKey(a.opener)), t.GetId().GetName()}
 }
 
 // reserveAttempt takes the memory for a task's next attempt. It fails with errCannotStart or errTaskQueued.
@@ -66,7 +66,7 @@ func (b *batch) reserveAttempt(t *wire.Timer, journal *wire.Collection) error {
 		return errCannotStart
 	}
 	bytes := attemptBytes + len(t.GetPayload()) + len(t.GetState().GetCheckpoint()) + int(journal.GetBytes())
-	b.attempt = b.s.w.taskQueue.acquire(b.s.id, b.act.userOfTask(t), bytes)
+	b.attempt = b.s.w.taskQueue.acquire(b.s.id, b.act.groupOfTask(t), bytes)
 	if b.attempt == nil {
 		return errTaskQueued
 	}

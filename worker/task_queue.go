@@ -35,21 +35,28 @@ type taskQueue struct {
 
 	mu       sync.Mutex
 	used     int
-	shares   map[wire.CallerKey]*taskShare
+	usedBy   map[wire.CallerKey]int // the sum of each user's shares
+	shares   map[taskGroup]*taskShare
 	backlog  []*taskShare // the shares that have waiters, the least recently served first
 	sessions map[string][]*taskWaiter
 }
 
-// taskShare is the memory that one user's attempts have, and that user's queue. The zero user stands for all back ends.
+// taskGroup stands for one user's tasks of one name. The zero user stands for all back ends.
+type taskGroup struct {
+	user wire.CallerKey
+	name string
+}
+
+// taskShare is the memory that the attempts of one group have, and that group's queue.
 type taskShare struct {
-	user    wire.CallerKey
+	taskGroup
 	used    int
 	waiters list.List // of *taskWaiter, oldest first
 }
 
 func (s *taskShare) oldest() *taskWaiter { return s.waiters.Front().Value.(*taskWaiter) }
 
-// taskWaiter stands for the due tasks of one user in one session.
+// taskWaiter stands for the due tasks of one group in one session.
 type taskWaiter struct {
 	session string
 	share   *taskShare
@@ -63,32 +70,39 @@ type taskWaiter struct {
 }
 
 func newTaskQueue(limit int, clock env.Clock, wake func(session string)) *taskQueue {
-	return &taskQueue{limit: limit, clock: clock, wake: wake, shares: map[wire.CallerKey]*taskShare{}, sessions: map[string][]*taskWaiter{}}
+	return &taskQueue{
+		limit: limit, clock: clock, wake: wake,
+		usedBy: map[wire.CallerKey]int{}, shares: map[taskGroup]*taskShare{}, sessions: map[string][]*taskWaiter{},
+	}
 }
 
-// isWithinShare reports whether a user may have so many more bytes. A user gets a sixteenth of the limit, or a single larger
-// attempt, and the back ends get half.
+// isWithinShare reports whether a group may have so many more bytes. A user gets a twelfth of the limit, or a single larger
+// attempt, and the back ends get two thirds. A group takes at most three quarters of what its user's other groups leave, so
+// tasks that hang never hold up those of another name.
 func (q *taskQueue) isWithinShare(s *taskShare, bytes int) bool {
+	ofUser := q.usedBy[s.user]
+	alone := q.limit / 16 // what the user's only group may have
 	if s.user.IsZero() {
-		return s.used+bytes <= q.limit/2
+		alone = q.limit / 2
 	}
-	return s.used == 0 || s.used+bytes <= q.limit/16
+	share := alone - (ofUser-s.used)/4*3
+	return ofUser == 0 || s.used+bytes <= share || s.used == 0 && bytes <= share/3*4
 }
 
 // fits reports whether the node has so many more bytes for a user. The last eighth is for light users, of whom it holds at
 // least 32. Only they may pass first, the result of findFirst, which would otherwise starve if it is large.
 func (q *taskQueue) fits(s *taskShare, bytes int, first *taskShare) bool {
-	if s.used+bytes <= q.limit/256 {
+	if q.usedBy[s.user]+bytes <= q.limit/256 {
 		return q.used+bytes <= q.limit
 	}
 	hasTurn := first == nil || first == s
 	return hasTurn && q.isWithinShare(s, bytes) && q.used+bytes <= q.limit/8*7
 }
 
-// findFirst returns the share that has least among those that wait for the node's memory, or nil. q.mu is held.
+// findFirst returns the share whose user has least among those that wait for the node's memory, or nil. q.mu is held.
 func (q *taskQueue) findFirst() (first *taskShare) {
 	for _, s := range q.backlog {
-		if (first == nil || s.used < first.used) && q.isWithinShare(s, s.oldest().bytes) {
+		if (first == nil || q.usedBy[s.user] < q.usedBy[first.user]) && q.isWithinShare(s, s.oldest().bytes) {
 			first = s
 		}
 	}
@@ -97,20 +111,20 @@ func (q *taskQueue) findFirst() (first *taskShare) {
 
 // acquire takes memory for an attempt. If the attempt must wait, acquire
 // returns nil, and the session is woken when its turn has come.
-func (q *taskQueue) acquire(session string, user wire.CallerKey, bytes int) *attemptMemory {
+func (q *taskQueue) acquire(session string, group taskGroup, bytes int) *attemptMemory {
 	bytes = min(bytes, q.limit/4) // so that the largest attempt can run on the smallest node
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	defer q.dispatch()
 	hasTurn := false
-	if w := q.findWaiter(session, user); w != nil {
+	if w := q.findWaiter(session, group); w != nil {
 		hasTurn = w.queued == nil && bytes <= w.bytes
 		q.remove(w)
 	}
-	s := q.shares[user]
+	s := q.shares[group]
 	if s == nil {
-		s = &taskShare{user: user}
-		q.shares[user] = s
+		s = &taskShare{taskGroup: group}
+		q.shares[group] = s
 	}
 	if !hasTurn && (s.waiters.Len() > 0 || !q.fits(s, bytes, q.findFirst())) {
 		q.enqueue(&taskWaiter{session: session, share: s, bytes: bytes})
@@ -134,7 +148,7 @@ func (m *attemptMemory) notePayload(bytes int) {
 	m.q.mu.Lock()
 	defer m.q.mu.Unlock()
 	if m.share != nil && bytes > m.largest {
-		m.share.used += bytes - m.largest
+		m.q.chargeUser(m.share, bytes-m.largest)
 		m.largest = bytes
 	}
 }
@@ -142,7 +156,7 @@ func (m *attemptMemory) notePayload(bytes int) {
 func (m *attemptMemory) release() {
 	m.q.mu.Lock()
 	defer m.q.mu.Unlock()
-	m.share.used -= m.largest
+	m.q.chargeUser(m.share, -m.largest)
 	m.q.charge(m.share, -m.bytes)
 	m.share = nil
 	m.q.dispatch()
@@ -151,9 +165,17 @@ func (m *attemptMemory) release() {
 // charge adds bytes to a share, and deletes the share if it is unused then. q.mu is held.
 func (q *taskQueue) charge(s *taskShare, bytes int) {
 	q.used += bytes
-	s.used += bytes
+	q.chargeUser(s, bytes)
 	if s.used == 0 && s.waiters.Len() == 0 {
-		delete(q.shares, s.user)
+		delete(q.shares, s.taskGroup)
+	}
+}
+
+// chargeUser adds bytes to a share and its user, but not to the node. q.mu is held.
+func (q *taskQueue) chargeUser(s *taskShare, bytes int) {
+	s.used += bytes
+	if q.usedBy[s.user] += bytes; q.usedBy[s.user] == 0 {
+		delete(q.usedBy, s.user)
 	}
 }
 
@@ -215,9 +237,9 @@ func (q *taskQueue) remove(w *taskWaiter) {
 	q.length.Store(int64(len(q.sessions)))
 }
 
-func (q *taskQueue) findWaiter(session string, user wire.CallerKey) *taskWaiter {
+func (q *taskQueue) findWaiter(session string, group taskGroup) *taskWaiter {
 	for _, w := range q.sessions[session] {
-		if w.share.user == user {
+		if w.share.taskGroup == group {
 			return w
 		}
 	}
@@ -270,21 +292,21 @@ func (q *taskQueue) forgetAll() {
 	}
 }
 
-// waitingUsers lists the users whose tasks in one session wait for their turn.
-type waitingUsers []wire.CallerKey
+// waitingGroups lists the groups whose tasks in one session wait for their turn.
+type waitingGroups []taskGroup
 
-func (q *taskQueue) listWaitingUsers(session string) (users waitingUsers) {
+func (q *taskQueue) listWaitingGroups(session string) (groups waitingGroups) {
 	q.forEachWaiter(session, func(w *taskWaiter) {
 		if w.queued != nil {
-			users = append(users, w.share.user)
+			groups = append(groups, w.share.taskGroup)
 		}
 	})
-	return users
+	return groups
 }
 
-// haveTask reports whether a timer is an unfinished task of one of the users.
-func (users waitingUsers) haveTask(a *activation, t *wire.Timer) bool {
-	return len(users) > 0 && t.GetId().IsTask() && t.GetState().GetResult() == nil && slices.Contains(users, a.userOfTask(t))
+// haveTask reports whether a timer is an unfinished task of one of the groups.
+func (groups waitingGroups) haveTask(a *activation, t *wire.Timer) bool {
+	return len(groups) > 0 && t.GetId().IsTask() && t.GetState().GetResult() == nil && slices.Contains(groups, a.groupOfTask(t))
 }
 
 // noteOtherWork records when a session that is being deactivated next has work besides its waiting tasks.

@@ -26,7 +26,7 @@ func newSmallTaskQueue() *smallTaskQueue {
 // fill begins attempts until one must wait.
 func (q *smallTaskQueue) fill(session, user string, bytes int) (releases []func()) {
 	for {
-		m := q.acquire(session, wire.UserKey(user), bytes)
+		m := q.acquire(session, taskGroup{user: wire.UserKey(user)}, bytes)
 		if m == nil {
 			return releases
 		}
@@ -63,6 +63,18 @@ func TestTasksOfHeavyUsersLeaveSpaceForANewcomer(t *testing.T) {
 	})
 }
 
+func TestTasksThatHangHoldUpNoOtherName(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		for _, user := range []string{"", "ada"} {
+			q := newSmallTaskQueue()
+			q.fill("polls", user, attemptBytes)
+			if q.acquire("other", taskGroup{wire.UserKey(user), "other"}, attemptBytes) == nil {
+				t.Errorf("a task of %q waits for those of another name", user)
+			}
+		}
+	})
+}
+
 func TestLightestUserGetsTheNextTurn(t *testing.T) {
 	q := newSmallTaskQueue()
 	batch := q.fill("batch", "", attemptBytes)
@@ -92,7 +104,7 @@ func TestUnusedTurnOfATaskPassesOn(t *testing.T) {
 		q.expectWoken(t, "closed")
 		q.forget("closed")
 		q.expectWoken(t, "last", "closed")
-		running[0] = q.acquire("last", wire.UserKey("ada"), attemptBytes).release
+		running[0] = q.acquire("last", taskGroup{user: wire.UserKey("ada")}, attemptBytes).release
 		for _, release := range running {
 			release()
 		}
@@ -104,7 +116,7 @@ func TestUnusedTurnOfATaskPassesOn(t *testing.T) {
 
 func TestLargeOutputsDelayOnlyTheirUsersTasks(t *testing.T) {
 	q := newSmallTaskQueue()
-	m := q.acquire("eve", wire.UserKey("eve"), attemptBytes)
+	m := q.acquire("eve", taskGroup{user: wire.UserKey("eve")}, attemptBytes)
 	m.notePayload(1 << 20)
 	if eve, ada := q.fill("eve", "eve", attemptBytes), q.fill("ada", "ada", attemptBytes); len(eve) != 0 || len(ada) != 32 {
 		t.Errorf("Eve begins %d more attempts, and Ada %d", len(eve), len(ada))

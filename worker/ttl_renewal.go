@@ -12,8 +12,8 @@ import (
 
 // Each use of a session restarts its TTL. A Write does that by itself. Queries and listeners leave no trace in the log, so
 // the node that serves them proposes a RenewSession when less than a whole TTL is left. That command grants an eighth of the
-// TTL more, so a session needs at most eight in one TTL. A query waits for it only if less than seven eighths of the TTL
-// are left, so a crash costs at most an eighth.
+// TTL more, so a session needs at most eight in one TTL. A query waits for it, so that no crash shortens the TTL. A request
+// that is refused for the trouble of the cluster or of an app is a use too (P12).
 
 const (
 	// renewalSlackDivisor and renewalSlackMax give the time for which a TTL counts as just restarted. So a query that
@@ -41,24 +41,45 @@ type renewal struct {
 type renewalKey struct {
 	session    string
 	firstEpoch uint64
+	postpones  bool
 }
 
 // noteUse restarts the TTL of a session that is being read, if that is necessary. It does not block. It returns the time
 // after which a reader that stays must call it again.
-func (r *renewals) noteUse(sum state.Summary) time.Duration {
+func (r *renewals) noteUse(sum state.Summary) time.Duration { return r.renewIfDue(sum, false) }
+
+// noteRefusedUser is noteUseOf for a logged-in user about whom the authorization hook has given no answer. Unless she is the
+// opener, she may be a stranger, and so only postpones the expiry, within the bound that the log sets.
+func (r *renewals) noteRefusedUser(id, user string) {
+	sum, mayPostpone := r.w.readSummary(id), false
+	r.w.cfg.View(func(st *state.Reader) { mayPostpone = st.IsFinal(7) && sum.PostponedUS < state.PostponedMaxUS })
+	if isOpener := user == sum.Identity; isOpener || mayPostpone {
+		r.renewIfDue(sum, !isOpener)
+	}
+}
+
+// renewalSlack returns the time for which a session's TTL counts as just restarted.
+func renewalSlack(sum state.Summary) time.Duration {
+	return min(time.Duration(sum.TTLUS)*time.Microsecond/renewalSlackDivisor, renewalSlackMax)
+}
+
+// spareTime returns how long a running TTL needs no renewal. It is negative if one is due.
+func (r *renewals) spareTime(sum state.Summary) time.Duration {
+	return time.Duration(int64(sum.ExpiresUS-sum.TTLUS-r.w.cfg.LogTime()))*time.Microsecond + renewalSlack(sum)
+}
+
+func (r *renewals) renewIfDue(sum state.Summary, postpones bool) time.Duration {
 	if sum.TTLUS == 0 || sum.TTLUS == wire.TTLNeverUS { // the session is not in this cell, or only a migration can make it expire
 		return renewalSlackMax
 	}
-	slack := min(time.Duration(sum.TTLUS)*time.Microsecond/renewalSlackDivisor, renewalSlackMax)
-	pause := max(slack, renewalPause)
+	pause := max(renewalSlack(sum), renewalPause)
 	if sum.ExpiresUS == 0 {
 		return pause
 	}
-	spare := time.Duration(int64(sum.ExpiresUS-sum.TTLUS-r.w.cfg.LogTime()))*time.Microsecond + slack
-	if spare > 0 {
+	if spare := r.spareTime(sum); spare > 0 {
 		return spare
 	}
-	r.propose(sum)
+	r.propose(sum, postpones)
 	return pause
 }
 
@@ -67,17 +88,17 @@ func (r *renewals) noteUseOf(id string) time.Duration {
 	return r.noteUse(r.w.readSummary(id))
 }
 
-// awaitIfOverdue returns when a read of a session may be answered: at once if seven eighths of the TTL are left, and otherwise
+// awaitIfOverdue returns when a read of a session may be answered: at once if the whole TTL is left, and otherwise
 // after a renewal. If the log refuses that, the session's TTL is over already. After an error the reader may retry.
 func (r *renewals) awaitIfOverdue(ctx context.Context, sum state.Summary) error {
 	if sum.IsExpiring {
 		return errExpiring
 	}
 	isRunning := sum.ExpiresUS != 0 && sum.TTLUS != wire.TTLNeverUS
-	if !isRunning || state.TimeLeft(sum.ExpiresUS, r.w.cfg.LogTime()) >= sum.TTLUS-sum.TTLUS/state.RenewalsPerTTL {
+	if !isRunning || r.spareTime(sum) > 0 {
 		return nil
 	}
-	pending := r.propose(sum)
+	pending := r.propose(sum, false)
 	if err := r.w.NodeCalls().await(ctx, pending.done); err != nil {
 		return err
 	}
@@ -89,12 +110,12 @@ func (r *renewals) awaitIfOverdue(ctx context.Context, sum state.Summary) error 
 
 // propose proposes a RenewSession, unless another is under way, and returns that renewal. If it fails, a later use proposes
 // another.
-func (r *renewals) propose(sum state.Summary) *renewal {
-	key, next := renewalKey{sum.ID, sum.FirstEpoch}, &renewal{done: make(chan struct{})}
+func (r *renewals) propose(sum state.Summary, postpones bool) *renewal {
+	key, next := renewalKey{sum.ID, sum.FirstEpoch, postpones}, &renewal{done: make(chan struct{})}
 	if other, isPending := r.pending.LoadOrStore(key, next); isPending {
 		return other.(*renewal)
 	}
-	renew := &wire.RenewSession{Session: sum.ID, FirstEpoch: sum.FirstEpoch, TtlUs: r.w.app.TypeOf(sum.ID).TTLUS()}
+	renew := &wire.RenewSession{Session: sum.ID, FirstEpoch: sum.FirstEpoch, TtlUs: r.w.app.TypeOf(sum.ID).TTLUS(), Postpones: postpones}
 	r.w.propose([]*wire.Command{{Kind: &wire.Command_RenewSession{RenewSession: renew}}}, func(res []*wire.Result, err error) {
 		next.hasFailed = err != nil || res[0].GetCode() == wire.Code_OTHER_CELL || res[0].GetCode() == wire.Code_RETRY
 		r.w.cfg.Clock.AfterFunc(renewalPause, func() { r.pending.Delete(key) })

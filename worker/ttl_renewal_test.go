@@ -18,7 +18,6 @@ func TestQueryWaitsForAnOverdueRenewal(t *testing.T) {
 			w.log.Commit(&wire.Command{Kind: &wire.Command_Tick{Tick: &wire.Tick{}}})
 		}
 		heal := w.log.Inject(memlog.Any, func(p *memlog.Proposal) { p.Fail(wire.Code_UNAVAILABLE) })
-		pass(wire.TTLDefault / 10)
 		w.expectAtA(wire.Code_OK, "1")
 		pass(wire.TTLDefault / 10)
 		w.expectAtA(wire.Code_RETRY)

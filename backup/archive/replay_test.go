@@ -116,9 +116,9 @@ func TestReplayStopsAtTheMoment(t *testing.T) {
 			if err != nil || reached.Index != index || !reached.Time.Equal(second(int(index))) || state.Store().Hash() != r.hashes[index] {
 				t.Errorf("%+v reaches %+v: %v", at, reached, err)
 			}
-			lines := reader.TakenBack(t.Context(), plan.Cuts[0].Chain, state.Store().Reader, nil)
-			if len(lines) != int(7-index) || index < 7 && !strings.Contains(lines[0], fmt.Sprintf(`user "%c"`, 'a'+rune(index-1))) {
-				t.Errorf("%+v takes back %q", at, lines)
+			later := reader.ReadLaterAccess(t.Context(), plan.Cuts[0].Chain, state.Store().Reader).Withdrawals
+			if len(later) != int(7-index) || index < 7 && later[0].Subject != fmt.Sprintf("user:%c", 'a'+rune(index-1)) {
+				t.Errorf("%+v has the later revocations %v", at, later)
 			}
 		}
 	}

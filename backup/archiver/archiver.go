@@ -74,6 +74,7 @@ type Config struct {
 
 // Archiver is one node's part in the continuous backup. It is safe for concurrent use.
 type Archiver struct {
+	former  *formerChains
 	cfg     *Config
 	backlog *backlog
 	guard   *historyGuard
@@ -91,6 +92,7 @@ func New(cfg Config) *Archiver {
 	a := &Archiver{
 		cfg:     &cfg,
 		guard:   guard,
+		former:  &formerChains{cfg: &cfg},
 		backlog: &backlog{log: cfg.Log},
 		prober:  &prober{cfg: &cfg, guard: guard, to: newConnection(&cfg, "this node could not write backups if it were the leader")},
 		segments: newConnection(
@@ -109,7 +111,7 @@ func (a *Archiver) Lead(term context.Context) {
 	defer a.terms.Add(-1)
 	var tasks sync.WaitGroup
 	tasks.Go(func() { (&shipper{cfg: a.cfg, to: a.segments, backlog: a.backlog, guard: a.guard}).run(term) })
-	tasks.Go(func() { newKeeper(a.cfg, a.bases, a.guard).run(term) })
+	tasks.Go(func() { newKeeper(a.cfg, a.bases, a.guard, a.former).run(term) })
 	tasks.Go(func() { a.monitor.run(term) })
 	tasks.Wait()
 	a.segments.clearProblem()
@@ -164,7 +166,7 @@ func (a *Archiver) Status() admin.BackupStatus {
 	}
 	status.UnarchivedUS = chain.UnarchivedUS
 	if leads {
-		status.Chains = []admin.ChainStatus{chain}
+		status.Chains, status.Former = []admin.ChainStatus{chain}, a.former.lastFound(v.policy)
 	}
 	status.Error = a.problem(v.policy)
 	if err := a.guard.halted(v); err != nil && (leads || v.progress.GetForeign() != nil) {

@@ -22,9 +22,10 @@ const (
 
 // inspector compares a chain's files with its manifest during one term, and deletes the expired ones.
 type inspector struct {
-	cfg   *Config
-	to    *connection
-	guard *historyGuard
+	cfg    *Config
+	to     *connection
+	guard  *historyGuard
+	former *formerChains
 
 	// missesFiles is set if the last inspection has missed a file, which was news.
 	missesFiles bool
@@ -39,12 +40,13 @@ func (in *inspector) inspect(ctx context.Context, v view) (pause time.Duration, 
 	var markErr error
 	if err := in.to.call(ctx, v.policy, func(ctx context.Context, t backup.Target) (err error) {
 		markErr = keepMark(ctx, t, v) // the files of a directory without its mark are lost too
-		chains, err = archive.ListFiles(ctx, t, v.chain.Prefix())
+		chains, err = archive.ListFiles(ctx, t, archive.NamePrefix)
 		return err
 	}); err != nil {
 		return 0, err
 	}
-	chain := append(chains, &archive.Chain{ID: v.chain})[0]
+	in.former.note(v, chains)
+	chain := append(slices.DeleteFunc(chains, func(c *archive.Chain) bool { return c.ID != v.chain }), &archive.Chain{ID: v.chain})[0]
 	if err := in.guard.check(ctx, in.to, v, chain); err != nil {
 		return 0, err
 	}

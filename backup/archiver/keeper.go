@@ -68,8 +68,8 @@ type keeper struct {
 	hurries bool
 }
 
-func newKeeper(cfg *Config, to *connection, guard *historyGuard) *keeper {
-	return &keeper{cfg: cfg, to: to, guard: guard, inspector: inspector{cfg: cfg, to: to, guard: guard}}
+func newKeeper(cfg *Config, to *connection, guard *historyGuard, former *formerChains) *keeper {
+	return &keeper{cfg: cfg, to: to, guard: guard, inspector: inspector{cfg: cfg, to: to, guard: guard, former: former}}
 }
 
 func (k *keeper) run(term context.Context) {

@@ -21,7 +21,7 @@ import (
 )
 
 // ExportAll writes each session as one line of JSON. A last line marks the export as complete, and has the number of
-// sessions, which ExportAll also returns.
+// sessions, which ExportAll also returns, and the revocations of users in all sessions.
 func (x *Extract) ExportAll(w io.Writer) (sessions int, err error) {
 	out := bufio.NewWriterSize(w, pageBytes)
 	for s, err := range x.Sessions() {
@@ -33,7 +33,7 @@ func (x *Extract) ExportAll(w io.Writer) (sessions int, err error) {
 		}
 		sessions++
 	}
-	fmt.Fprintf(out, "{\"complete\":true,\"sessions\":%d}\n", sessions)
+	fmt.Fprintf(out, "{\"complete\":true,\"sessions\":%d%s}\n", sessions, encodeRevocations(x.revocationsOf("")))
 	return sessions, out.Flush()
 }
 
@@ -69,7 +69,7 @@ func (x *Extract) export(doc *document, s *Session) error {
 	}); err != nil {
 		return err
 	}
-	return doc.end(true)
+	return doc.end(x.revocationsOf(s.ID), true)
 }
 
 // ExportLive is Extract.Export for a session of a running cluster. It reads page by page, and does not stop the session.
@@ -117,6 +117,13 @@ func ExportLive(ctx context.Context, w io.Writer, a *admin.Client, id string) (c
 			more = page.More
 		}
 	}
+	revocations, err := liveRevocations(
+		id,
+		func(after admin.RevocationKey) ([]admin.Revocation, error) { return a.Revocations(ctx, after) },
+	)
+	if err != nil {
+		return false, err
+	}
 	switch last, err := a.ReadSession(ctx, admin.ReadRequest{ID: id}); {
 	case err != nil:
 		return false, err
@@ -124,7 +131,7 @@ func ExportLive(ctx context.Context, w io.Writer, a *admin.Client, id string) (c
 		return false, wire.Errorf(wire.Code_SESSION_CLOSED, "another session has got the id %q during the export: discard the output", id)
 	default:
 		consistent = last.Index == first.Index
-		return consistent, cmp.Or(doc.end(consistent), doc.w.Flush())
+		return consistent, cmp.Or(doc.end(revocations, consistent), doc.w.Flush())
 	}
 }
 
@@ -149,6 +156,8 @@ type datum struct {
 	Name   string    `json:"name,omitempty"` // of its handler, if that has a slash, which makes Key ambiguous
 	Due    time.Time `json:"due,omitzero"`   // only of an alarm that is going to run
 	EveryS float64   `json:"every_s,omitempty"`
+	// Cause is the number from which, with the session's id, the idempotency keys of the timer's handlers derive.
+	Cause uint64 `json:"cause,omitempty,string"`
 }
 
 // document writes the export of a session value by value. It is not valid JSON before its end.
@@ -180,7 +189,7 @@ func beginDocument(w *bufio.Writer, s admin.RestoreRequest, lineBreak string) *d
 // addTimer adds a timer whose times count from the Unix time logStartUS, which is 0 if it is unknown.
 func (d *document) addTimer(t *wire.TimerChange, logStartUS int64) {
 	id, state := t.GetId(), t.GetState()
-	v := datum{Kind: kindTimer, Key: id.Label()}
+	v := datum{Kind: kindTimer, Key: id.Label(), Cause: state.GetCause()}
 	if strings.Contains(id.GetName(), "/") {
 		v.Name = id.GetName()
 	}
@@ -216,8 +225,8 @@ func (d *document) addListing(text []byte) {
 	}
 }
 
-func (d *document) end(consistent bool) error {
-	_, d.err = fmt.Fprintf(d.w, "%s],\"consistent\":%t}\n", d.lineBreak, consistent)
+func (d *document) end(revocations []admin.Revocation, consistent bool) error {
+	_, d.err = fmt.Fprintf(d.w, "%s]%s,\"consistent\":%t}\n", d.lineBreak, encodeRevocations(revocations), consistent)
 	return d.err
 }
 
@@ -234,7 +243,7 @@ func encodeValue(value []byte) (field string, encoded []byte) {
 	return "text", encodeJSON(string(value))
 }
 
-func encodeJSON[T string | float64 | datum](v T) []byte {
+func encodeJSON[T string | float64 | datum | []revocation](v T) []byte {
 	text, _ := json.Marshal(v) // cannot fail for these types
 	return text
 }

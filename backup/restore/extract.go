@@ -32,7 +32,7 @@ type Extract struct {
 	spool       *spool
 	index       index
 	saved       map[int]*savedTime           // by file
-	revocations map[string][]savedRevocation // by session; at most wire.RevocationsMax of each cell
+	revocations map[string][]savedRevocation // by session, or "" for all; at most wire.RevocationsMax of each cell
 }
 
 // IsLogin reports whether an id is that of a web server's login. Neither an import nor a restore of sessions brings one back.
@@ -349,7 +349,7 @@ func (c *collector) failIncomplete(collection string) {
 }
 
 func (c *collector) Revocation(v *wire.Revocation) {
-	if id := v.GetSession(); id != "" && c.match(id) {
+	if id := v.GetSession(); id == "" || c.match(id) {
 		c.into.revocations[id] = append(c.into.revocations[id], savedRevocation{v, c.saved})
 	}
 }

@@ -115,11 +115,12 @@ func (p *parser) readObject(line int) error {
 	var consistent *bool
 	var complete bool
 	var sessions int
+	var revocations []revocation
 	missing := map[any]any{
 		"id": &s.ID, "identity": &s.Identity, "ttl_s": &own.TTLS, "shared": &own.Shared, "state_version": &own.StateVersion,
 		"new": &s.IsNew, "data": s, "consistent": &consistent, "complete": &complete, "sessions": &sessions,
-		"deadline_us": &s.DeadlineUS,
-		"user":        new(string), // release 0.6 exported it
+		"deadline_us": &s.DeadlineUS, "revocations": &revocations,
+		"user": new(string), // release 0.6 exported it
 	}
 	for p.json.More() {
 		name, err := p.json.Token()
@@ -143,13 +144,17 @@ func (p *parser) readObject(line int) error {
 		return err
 	case complete && s.ID == "" && missing["data"] != nil:
 		p.announced += sessions
-		return nil
+		return p.pages.importRevocations("", revocations)
 	case consistent != nil && p.in.line == line:
 		p.exported++
 	case consistent == nil && !p.suitsApp:
 		p.input.NotForApps = cmp.Or(p.input.NotForApps, line)
 	}
-	if err := cmp.Or(api.CheckSessionOrLoginID(s.ID), s.setOptions(own, p.defaults)); err != nil {
+	if err := cmp.Or(
+		api.CheckSessionOrLoginID(s.ID),
+		s.setOptions(own, p.defaults),
+		p.pages.importRevocations(s.ID, revocations),
+	); err != nil {
 		return err
 	}
 	p.pages.endSession()

@@ -231,39 +231,6 @@ func convertTimer(t *wire.TimerChange, saved *savedTime, now time.Time) {
 	}
 }
 
-// findRevocations returns the revocations of s in the backup that have not expired. If s gets another id, it adds those
-// that the cluster has for the former id.
-func (r *Restorer) findRevocations(ctx context.Context, s *Session, id string) (list []admin.Revocation, err error) {
-	for _, v := range r.from.revocations[s.ID] {
-		if left := v.saved.until(v.GetUntilUs(), time.Now()); left > 0 || v.GetUntilUs() == 0 {
-			list = append(
-				list,
-				admin.Revocation{
-					RevocationKey: admin.RevocationKey{Identity: v.GetIdentity()},
-					At:            time.UnixMicro(v.GetIssuedUs()),
-					EndsInUS:      int64(left),
-					By:            v.GetBy(),
-				},
-			)
-		}
-	}
-	// A listing begins after its key, so it starts at the id without its last character.
-	runes := []rune(s.ID)
-	for after := (admin.RevocationKey{Session: string(runes[:len(runes)-1])}); id != s.ID && after.Session <= s.ID; {
-		var page []admin.Revocation
-		err := r.send(ctx, 0, func(ctx context.Context) (err error) {
-			page, err = r.to.Revocations(ctx, after)
-			return err
-		})
-		if err != nil || len(page) == 0 {
-			return list, err
-		}
-		after = page[len(page)-1].RevocationKey
-		list = append(list, slices.DeleteFunc(page, func(v admin.Revocation) bool { return v.Session != s.ID })...)
-	}
-	return list, nil
-}
-
 // send waits until the rate allows a request of size bytes, and then repeats the request while the cluster is unavailable.
 func (r *Restorer) send(ctx context.Context, size int, request func(context.Context) error) error {
 	for left := max(size, requestBytesMin); left > 0; left -= pageBytes {

@@ -173,7 +173,7 @@ func (s *sorter) collect(v *value) error {
 // not run early, so both become failed work, which waits for an operator.
 func (s *sorter) collectTimer(v *value) error {
 	id, now := wire.ParseTimerLabel(v.Key, v.Name), time.Now()
-	state := &wire.TimerState{Cause: max(rand.Uint64(), 1), EveryUs: microseconds(v.EveryS)}
+	state := &wire.TimerState{Cause: cmp.Or(v.Cause, max(rand.Uint64(), 1)), EveryUs: microseconds(v.EveryS)}
 	t := &wire.Timer{Id: id, Payload: v.content, State: state, DueUs: uint64(max(v.Due.UnixMicro(), 1))}
 	switch {
 	case id == nil:

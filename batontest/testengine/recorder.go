@@ -193,7 +193,7 @@ func failureEvent(what string, err error) event {
 // recordDroppedMessages records the messages that could neither be delivered nor return.
 func (rec *recorder) recordDroppedMessages(events []state.Event) {
 	for _, e := range events {
-		if e.Kind == state.EventDeadLetter || e.Kind == state.EventMessageDropped {
+		if (e.Kind == state.EventDeadLetter || e.Kind == state.EventMessageDropped) && e.Message.GetTaskKey() == "" {
 			m := e.Message
 			what := fmt.Sprintf("the message %q of %s to %s has had no effect, and cannot return", m.GetMethod(), m.GetFrom(), m.GetTo())
 			rec.recordFailure(what, &wire.Error{Code: m.GetFailure(), Message: m.GetFailureText()})

@@ -16,6 +16,10 @@ import (
 // and a signed grant. The cluster does not store it. It ends at its expiry, with its session, with
 // that API token, when the secret is replaced, by a revocation, and when its login is expelled.
 
+// hasSealedClaims stands in a listen token for the hash of its user's claims. The token has the claims themselves, so that
+// the authorization hook can be asked again. They are encrypted, because URLs get into logs.
+var hasSealedClaims = []byte{1}
+
 // listenSubject returns the value that is signed in place of a client's instance id. It is longer
 // than an instance id, so a listen token is never valid as a pass.
 func listenSubject(issuer *wire.APIToken) []byte {
@@ -36,6 +40,9 @@ func (x *exchange) serveListenToken() error {
 	g := &wire.Grant{IssuedUs: now, ExpiresUs: now + options.TTL*time.Second.Microseconds(), LockOut: x.who.lockOut.Tag()}
 	if page := x.who.grant; page != nil {
 		g.Identity, g.IssuedUs, g.Login = page.GetIdentity(), page.GetIssuedUs(), page.GetLogin()
+		if g.Login != nil {
+			g.Claims, g.ClaimsHash = x.api.cfg.Signer.SealClaims(page.GetClaims()), hasSealedClaims
+		}
 		if us := page.GetExpiresUs(); us != 0 {
 			g.ExpiresUs = min(g.ExpiresUs, us)
 		}
@@ -110,6 +117,10 @@ func (a authenticator) checkListenToken(ctx context.Context, session, text, remo
 		return c, errBadListenToken
 	case c.grant.GetExpiresUs() <= a.cfg.Wall().UnixMicro():
 		return c, errListenExpired
+	case c.grant.GetClaimsHash() != nil:
+		if c.grant.Claims, ok = a.cfg.Signer.OpenClaims(c.grant.GetClaims()); !ok {
+			return c, errListenExpelled
+		}
 	}
 	c.grant.Address, c.permission, c.listens = admission.Address(remote), mayListen, true
 	return c, a.confirm(ctx, subject{session, c.grant.GetIdentity()}, func(st replica) error { return c.checkAccess(st, session) })

@@ -29,6 +29,7 @@ type pushStream struct {
 	last   wire.PushCursor // after the last push that was sent, or reported as missed
 	// follower is nil while the stream reads the local history.
 	follower *follower
+	access   streamAccess
 }
 
 // servePushes serves the session's pushes as server-sent events. It returns nil if the client left.
@@ -61,6 +62,9 @@ func (x *exchange) servePushes() error {
 		}
 		return x.who.checkAccess(st, x.session)
 	})
+	if err == nil {
+		err = p.checkAtStart(ctx)
+	}
 	if err != nil {
 		return err
 	}
@@ -215,6 +219,8 @@ func (p *pushStream) sendFrom(view *wire.SessionView) (more bool, err error) {
 	})
 	if len(pushes) == 0 {
 		p.skipTo(next)
+	} else if err := p.checkBeforePushes(); err != nil {
+		return false, err
 	}
 	defer countIfSlow(p.x.holding, pushes)()
 	for i, push := range pushes {

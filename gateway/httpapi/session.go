@@ -1,6 +1,7 @@
 package httpapi
 
 import (
+	"cmp"
 	"net/http"
 	"strconv"
 	"time"
@@ -108,8 +109,11 @@ func (x *exchange) serveOpenByPage() error {
 	return x.openSession(o, &page)
 }
 
-// openSession opens the session unless it exists, and responds.
+// openSession opens the session unless it exists, and responds. If the request names an identity, an existing session must have
+// that opener: whoever has taken the id must not get what is meant for that user (P7).
 func (x *exchange) openSession(o nodecall.SessionOptions, opener *ingress.Admission) error {
+	namesOpener := o.Identity != ""
+	o.Identity = cmp.Or(o.Identity, opener.Grant.GetIdentity())
 	nonce := x.nonce
 	if nonce == nil && x.key != "" {
 		nonce = wire.NonceOfKey(x.session, x.who.external(), x.key)
@@ -125,9 +129,14 @@ func (x *exchange) openSession(o nodecall.SessionOptions, opener *ingress.Admiss
 		return err
 	}
 	body := openedBody{ID: x.session}
-	if o.Secret != nil {
+	if o.Secret != nil || namesOpener {
 		if err := x.api.auth.checkCurrent(x.ctx, x.subject(), func(st replica) error {
-			if secretMatches(o.Secret, st.Location(x.session)) {
+			if s, exists := st.Session(x.session); namesOpener && !exists {
+				return wire.Errorf(wire.Code_SESSION_CLOSED, "the session has just ended: open it again")
+			} else if namesOpener && s.Identity != o.Identity {
+				return wire.Errorf(wire.Code_SESSION_EXISTS, "session %q exists, and was not opened with this identity", x.session)
+			}
+			if o.Secret != nil && secretMatches(o.Secret, st.Location(x.session)) {
 				body.Ticket = ticket{x.session, o.Secret}.String()
 			}
 			return nil
@@ -155,9 +164,8 @@ func (x *exchange) authorizeOpen() (o nodecall.SessionOptions, page ingress.Admi
 	case o.Identity != "" && o.Identity != page.Grant.GetIdentity():
 		err = wire.Errorf(wire.Code_PERMISSION_DENIED, "only a back end opens a session for another identity")
 	}
-	o.Identity = page.Grant.GetIdentity()
 	if err == nil {
-		x.w.Header().Set(headerIdentityTag, wire.IdentityTag(o.Identity))
+		x.w.Header().Set(headerIdentityTag, wire.IdentityTag(page.Grant.GetIdentity()))
 	}
 	return o, page, err
 }

@@ -47,9 +47,11 @@ type PortConfig struct {
 	Ready     func() error
 	Departing func() bool
 	TLS       *tls.Config // nil if clients use no TLS
-	Network   env.Network
-	Clock     env.Clock
-	Log       *slog.Logger
+	// CheckClient is that of Config.
+	CheckClient func(local, remote string) error
+	Network     env.Network
+	Clock       env.Clock
+	Log         *slog.Logger
 
 	// The port passes these to its Server; see Config.
 	Password     string
@@ -83,6 +85,7 @@ func (p *Port) Open(l net.Listener, addr string) {
 	config := Config{
 		Password:     p.cfg.Password,
 		Authenticate: p.cfg.Authenticate,
+		CheckClient:  p.cfg.CheckClient,
 		Now:          p.cfg.Now,
 		Log:          p.cfg.Log,
 		Budget:       p.cfg.Budget,

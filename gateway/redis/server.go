@@ -24,6 +24,8 @@ const defaultPatience = time.Minute
 // Config of a Server. Store is required.
 type Config struct {
 	Store Store
+	// CheckClient, if set, decides about each connection, given its ends.
+	CheckClient func(local, remote string) error
 	// Password is the password of the user "default", which clients without a user name log in as.
 	// Authenticate authenticates other users and returns the prefix that their keys must have. Without
 	// either, clients need no password. Authenticate is called again each second for open connections; an
@@ -168,6 +170,15 @@ func (s *Server) Serve(l net.Listener) error {
 
 // startConn serves a connection on a goroutine of its own.
 func (s *Server) startConn(nc net.Conn) {
+	if check := s.cfg.CheckClient; check != nil {
+		if err := check(nc.LocalAddr().String(), nc.RemoteAddr().String()); err != nil {
+			s.refused.Add(1)
+			_ = nc.SetDeadline(time.Now().Add(time.Second))
+			_, _ = nc.Write([]byte("-DENIED " + err.Error() + "\r\n"))
+			_ = nc.Close()
+			return
+		}
+	}
 	c := &conn{s: s, id: s.ids.Add(1), Conn: nc, since: time.Now(), batchMax: pendingMax}
 	c.out.onUnsupported = func(u unsupported) { s.refusals.add(u.name, 1) }
 	if !c.countAsUnauthenticated() {

@@ -3,7 +3,9 @@ package web
 import (
 	"context"
 	"crypto/tls"
+	"encoding/json"
 	"errors"
+	"fmt"
 	"io/fs"
 	"log/slog"
 	"net"
@@ -54,6 +56,8 @@ type Config struct {
 	Host string
 	// OwnHostOnly refuses the requests for another host than an IP address, localhost or Host.
 	OwnHostOnly bool
+	// CheckPlainClient, if set, decides about each request to a port without a certificate, given the ends of its connection.
+	CheckPlainClient func(local, remote string) error
 	// Origins, if set, returns patterns of the page origins that may connect, besides the
 	// node's own host. For example https://app.example.com,
 	// https://*.example.com, or * for all.
@@ -104,8 +108,12 @@ func New(cfg Config) (*Gateway, error) {
 	if cfg.OwnHostOnly {
 		handler = httphost.RequireTrustedHost(handler, cfg.Host)
 	}
+	handler = requestCounter{cfg.Proxies, handler}
+	if cfg.CertFile == "" && cfg.CheckPlainClient != nil {
+		handler = requirePlainClient(handler, cfg.CheckPlainClient)
+	}
 	g.http = &http.Server{
-		Handler:           requestCounter{cfg.Proxies, handler},
+		Handler:           handler,
 		ConnContext:       withSocket,
 		MaxHeaderBytes:    headerBytesMax,
 		ReadHeaderTimeout: headerTimeout,
@@ -171,6 +179,7 @@ func (g *Gateway) handler() http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc(Path, g.refuseNonUpgradeRequest)
 	mux.HandleFunc("GET /baton.js", jsclient.Serve)
+	mux.HandleFunc("GET /readyz", g.serveReadiness)
 	if g.cfg.Page != nil {
 		mux.Handle("/", http.FileServerFS(g.cfg.Page))
 	}
@@ -184,6 +193,13 @@ func (g *Gateway) handler() http.Handler {
 		defer cancel()
 		paced.ServeHTTP(w, r.WithContext(ctx))
 	})
+}
+
+// serveReadiness answers a proxy's health check. The port stays open without a quorum, so a connection proves nothing.
+func (g *Gateway) serveReadiness(w http.ResponseWriter, _ *http.Request) {
+	if !g.cfg.HasLeader() {
+		http.Error(w, "this node has no contact with a leader", http.StatusServiceUnavailable)
+	}
 }
 
 // withHandlers returns a handler that passes a request to its entry in Config.Handlers, or else to next.
@@ -287,4 +303,20 @@ func (l *listener) admit(c net.Conn) *socket {
 	s.release = sync.OnceFunc(release)
 	s.input.holding = s.holding
 	return s
+}
+
+// requirePlainClient refuses the requests that check refuses, in the form of the HTTP API's errors.
+func requirePlainClient(next http.Handler, check func(local, remote string) error) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		local, _ := r.Context().Value(http.LocalAddrContextKey).(net.Addr)
+		err := check(fmt.Sprint(local), r.RemoteAddr)
+		if err == nil {
+			next.ServeHTTP(w, r)
+			return
+		}
+		w.Header().Set("Content-Type", "application/json")
+		w.Header().Set("Connection", "close")
+		w.WriteHeader(http.StatusForbidden)
+		_ = json.NewEncoder(w).Encode(map[string]string{"code": "permission_denied", "message": err.Error()})
+	})
 }

@@ -28,7 +28,8 @@ type Identity struct {
 	mu      sync.Mutex // serializes changes of current and of the files
 	current atomic.Pointer[material]
 
-	passKeys atomic.Pointer[derivedKeys] // see keysOfPasses
+	passKeys atomic.Pointer[derivedKeys]       // see keysOfPasses
+	hasLeft  atomic.Pointer[func(Holder) bool] // see RefuseNodes
 }
 
 // material is the content of an identity's files. It is immutable.

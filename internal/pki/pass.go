@@ -1,6 +1,9 @@
 package pki
 
 import (
+	"crypto/aes"
+	"crypto/cipher"
+	"crypto/hkdf"
 	"crypto/hmac"
 	"crypto/sha256"
 	"encoding/binary"
@@ -50,6 +53,28 @@ func (id *Identity) ReadPass(pass []byte, session string, instance []byte) *wire
 		}
 	}
 	return nil
+}
+
+// SealClaims encrypts a user's claims for a pass that strangers may see.
+func (id *Identity) SealClaims(claims []byte) []byte {
+	return cipherOfClaims(id.keysOfPasses()[0]).Seal(nil, nil, claims, nil)
+}
+
+// OpenClaims decrypts the result of SealClaims. It reports false if this node lacks the key.
+func (id *Identity) OpenClaims(sealed []byte) (claims []byte, ok bool) {
+	for _, key := range id.keysOfPasses() {
+		if claims, err := cipherOfClaims(key).Open(nil, nil, sealed, nil); err == nil {
+			return claims, true
+		}
+	}
+	return nil, false
+}
+
+func cipherOfClaims(keyOfPasses []byte) cipher.AEAD {
+	key, _ := hkdf.Expand(sha256.New, keyOfPasses, "baton claims", 32) // none of these fails with a key of this size
+	block, _ := aes.NewCipher(key)
+	aead, _ := cipher.NewGCMWithRandomNonce(block)
+	return aead
 }
 
 // derivedKeys are the keys of one purpose, with the material from which they were derived.

@@ -90,9 +90,24 @@ func (id *Identity) Accepts(credential, authority string) bool {
 		slices.Contains(id.Succession().GetKept(), credential)
 }
 
-// CheckPeer fails with NOT_AUTHORISED if a lock-out excludes the certificate that a handshake has verified. All handshakes
+// RefuseNodes makes CheckPeer fail for the nodes of which hasLeft reports true. hasLeft must not block.
+func (id *Identity) RefuseNodes(hasLeft func(Holder) bool) { id.hasLeft.Store(&hasLeft) }
+
+// CheckPeer fails with NOT_AUTHORISED if RefuseNodes or a lock-out excludes the certificate that a handshake has verified. All handshakes
 // of the identity call it. Call it again for connections that are older than an Install.
 func (id *Identity) CheckPeer(cs tls.ConnectionState) error {
+	if hasLeft := id.hasLeft.Load(); hasLeft != nil && len(cs.PeerCertificates) > 0 {
+		if h := HolderOf(
+			cs.PeerCertificates[0],
+		); h.Role == RoleNode && !bytes.Equal(cs.PeerCertificates[0].Raw, id.Certificate()) &&
+			(*hasLeft)(h) {
+			return wire.Errorf(
+				wire.Code_NOT_AUTHORISED,
+				"node %s has left the cluster: it joins again with an empty PKI directory and a token",
+				h.Name,
+			)
+		}
+	}
 	m := id.current.Load()
 	if m.succession == nil || len(cs.PeerCertificates) == 0 {
 		return nil

@@ -92,7 +92,7 @@ func (p *BackupPolicy) RecordMakers(old *BackupPolicy, c BackupChange) {
 		makers.Keys = append(makers.Keys, choose(formerMaker, formerMaker == "", c.NamesKeys))
 	}
 	if len(p.Keys) == 0 {
-		makers.NoKeys = choose(former.NoKeys, len(old.GetKeys()) > 0, c.NamesKeys)
+		makers.NoKeys = choose(former.NoKeys, len(old.GetKeys()) > 0 || c.NamesKeys && former.NoKeys == "", c.NamesKeys)
 	}
 	p.Makers = makers
 }

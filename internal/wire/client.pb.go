@@ -1383,7 +1383,7 @@ func (x *Grant) GetClaimsHash() []byte {
 	return nil
 }
 
-// Login is the answer of a session type's authorization for one user. It counts until a handler expels the user.
+// Login is the answer of a session type's authorization for one user. It is void once a handler expels the user.
 type Login struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
 	Permission Permission             `protobuf:"varint,1,opt,name=permission,proto3,enum=baton.wire.v1.Permission" json:"permission,omitempty"` // unspecified: the user was refused, or the type has yet to be asked

@@ -59,3 +59,9 @@ func MayOpen(id string, nonce []byte) bool {
 	prefix, isTyped := typedIDPrefix(id)
 	return !isTyped || len(nonce) == IDBytes && id == TypedID(prefix, nonce)
 }
+
+// ChangesOnlyKeys reports whether a Write has no effect that would need an owner.
+func (w *Write) ChangesOnlyKeys() bool {
+	work := len(w.GetPushes()) + len(w.GetSends()) + len(w.GetTimers()) + len(w.GetMembers()) + len(w.GetExpel())
+	return work == 0 && len(w.GetCollections()) == 0 && w.GetListing() == nil && !w.GetClose()
+}

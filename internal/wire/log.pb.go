@@ -5416,9 +5416,11 @@ type Message struct {
 	SlotRecord     uint64 `protobuf:"varint,601,opt,name=slot_record,json=slotRecord,proto3" json:"slot_record,omitempty"`
 	// cause is the number from which the idempotency keys of the message's handlers derive. Unlike id, it
 	// stays the same in every queue and cell.
-	Cause         uint64       `protobuf:"varint,650,opt,name=cause,proto3" json:"cause,omitempty"`
-	Open          *MessageOpen `protobuf:"bytes,651,opt,name=open,proto3" json:"open,omitempty"` // only until the message has reached an inbox
-	User          []byte       `protobuf:"bytes,11,opt,name=user,proto3" json:"user,omitempty"`  // for whom the message counts; see Message.Caller
+	Cause uint64       `protobuf:"varint,650,opt,name=cause,proto3" json:"cause,omitempty"`
+	Open  *MessageOpen `protobuf:"bytes,651,opt,name=open,proto3" json:"open,omitempty"` // only until the message has reached an inbox
+	User  []byte       `protobuf:"bytes,11,opt,name=user,proto3" json:"user,omitempty"`  // for whom the message counts; see Message.Caller
+	// task_key is set in the dead letter of a task whose session has ended. It is the task's idempotency key.
+	TaskKey       string `protobuf:"bytes,12,opt,name=task_key,json=taskKey,proto3" json:"task_key,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5551,6 +5553,13 @@ func (x *Message) GetUser() []byte {
 		return x.User
 	}
 	return nil
+}
+
+func (x *Message) GetTaskKey() string {
+	if x != nil {
+		return x.TaskKey
+	}
+	return ""
 }
 
 // MessageOpen lets a message open its receiver, if there is none. The new session has no secret. Fields are as in OpenSession.
@@ -7301,10 +7310,12 @@ func (x *CloseSession) GetKey() *KeyedCall {
 // RenewSession restarts the TTL of a session that is only read, and grants an eighth of the TTL more. Any node may
 // propose it, and it does not wake the session.
 type RenewSession struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Session       string                 `protobuf:"bytes,1,opt,name=session,proto3" json:"session,omitempty"`
-	FirstEpoch    uint64                 `protobuf:"varint,2,opt,name=first_epoch,json=firstEpoch,proto3" json:"first_epoch,omitempty"`
-	TtlUs         uint64                 `protobuf:"varint,3,opt,name=ttl_us,json=ttlUs,proto3" json:"ttl_us,omitempty"` // as in Write
+	state      protoimpl.MessageState `protogen:"open.v1"`
+	Session    string                 `protobuf:"bytes,1,opt,name=session,proto3" json:"session,omitempty"`
+	FirstEpoch uint64                 `protobuf:"varint,2,opt,name=first_epoch,json=firstEpoch,proto3" json:"first_epoch,omitempty"`
+	TtlUs      uint64                 `protobuf:"varint,3,opt,name=ttl_us,json=ttlUs,proto3" json:"ttl_us,omitempty"` // as in Write
+	// postpones is set for a user who may have no access. Such renewals add at most a day between two uses.
+	Postpones     bool `protobuf:"varint,4,opt,name=postpones,proto3" json:"postpones,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -7353,6 +7364,13 @@ func (x *RenewSession) GetTtlUs() uint64 {
 		return x.TtlUs
 	}
 	return 0
+}
+
+func (x *RenewSession) GetPostpones() bool {
+	if x != nil {
+		return x.Postpones
+	}
+	return false
 }
 
 // CloseUnowned closes a session that sleeps or has lost its owner, so no worker has to be able to read it. Refusals:
@@ -12437,7 +12455,7 @@ type BackupMakers struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Target        string                 `protobuf:"bytes,1,opt,name=target,proto3" json:"target,omitempty"`               // of the target and its endpoint, or of their removal; empty: nobody
 	Keys          []string               `protobuf:"bytes,2,rep,name=keys,proto3" json:"keys,omitempty"`                   // in the order of BackupPolicy.keys
-	NoKeys        string                 `protobuf:"bytes,3,opt,name=no_keys,json=noKeys,proto3" json:"no_keys,omitempty"` // who has removed the last key; empty: nobody, or the policy has keys
+	NoKeys        string                 `protobuf:"bytes,3,opt,name=no_keys,json=noKeys,proto3" json:"no_keys,omitempty"` // who has removed the last key, or has chosen none; empty: nobody, or the policy has keys
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -19967,7 +19985,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x06create\x18\x02 \x01(\bR\x06create\x12\x1f\n" +
 	"\vshorten_ttl\x18\x03 \x01(\bR\n" +
 	"shortenTtl\x12\x17\n" +
-	"\x06upkeep\x18\xdc\x01 \x01(\bR\x06upkeep\"\xc9\x03\n" +
+	"\x06upkeep\x18\xdc\x01 \x01(\bR\x06upkeep\"\xe4\x03\n" +
 	"\aMessage\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
 	"\x04from\x18\x02 \x01(\tR\x04from\x12\x1d\n" +
@@ -19987,7 +20005,8 @@ const file_wire_log_proto_rawDesc = "" +
 	"slotRecord\x12\x15\n" +
 	"\x05cause\x18\x8a\x05 \x01(\x04R\x05cause\x12/\n" +
 	"\x04open\x18\x8b\x05 \x01(\v2\x1a.baton.wire.v1.MessageOpenR\x04open\x12\x12\n" +
-	"\x04user\x18\v \x01(\fR\x04user\"\xaa\x01\n" +
+	"\x04user\x18\v \x01(\fR\x04user\x12\x19\n" +
+	"\btask_key\x18\f \x01(\tR\ataskKey\"\xaa\x01\n" +
 	"\vMessageOpen\x12\x15\n" +
 	"\x06ttl_us\x18\x01 \x01(\x04R\x05ttlUs\x12\x16\n" +
 	"\x06shared\x18\x02 \x01(\bR\x06shared\x12\x1a\n" +
@@ -20167,12 +20186,13 @@ const file_wire_log_proto_rawDesc = "" +
 	"\asession\x18\x01 \x01(\tR\asession\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12*\n" +
 	"\x05owner\x18\x03 \x01(\v2\x14.baton.wire.v1.OwnerR\x05owner\x12*\n" +
-	"\x03key\x18\x04 \x01(\v2\x18.baton.wire.v1.KeyedCallR\x03key\"`\n" +
+	"\x03key\x18\x04 \x01(\v2\x18.baton.wire.v1.KeyedCallR\x03key\"~\n" +
 	"\fRenewSession\x12\x18\n" +
 	"\asession\x18\x01 \x01(\tR\asession\x12\x1f\n" +
 	"\vfirst_epoch\x18\x02 \x01(\x04R\n" +
 	"firstEpoch\x12\x15\n" +
-	"\x06ttl_us\x18\x03 \x01(\x04R\x05ttlUs\"j\n" +
+	"\x06ttl_us\x18\x03 \x01(\x04R\x05ttlUs\x12\x1c\n" +
+	"\tpostpones\x18\x04 \x01(\bR\tpostpones\"j\n" +
 	"\fCloseUnowned\x12\x18\n" +
 	"\asession\x18\x01 \x01(\tR\asession\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12*\n" +

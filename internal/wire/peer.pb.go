@@ -2398,6 +2398,7 @@ type LoginReq struct {
 	Current       bool                   `protobuf:"varint,5,opt,name=current,proto3" json:"current,omitempty"`                           // the session has just been opened, so catch up with the log first
 	Forwarded     bool                   `protobuf:"varint,6,opt,name=forwarded,proto3" json:"forwarded,omitempty"`                       // the sender lacks the session's app
 	Claims        []byte                 `protobuf:"bytes,7,opt,name=claims,proto3" json:"claims,omitempty"`                              // as in Grant
+	Recheck       bool                   `protobuf:"varint,8,opt,name=recheck,proto3" json:"recheck,omitempty"`                           // the user has been admitted with the permission in needs
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2474,6 +2475,13 @@ func (x *LoginReq) GetClaims() []byte {
 		return x.Claims
 	}
 	return nil
+}
+
+func (x *LoginReq) GetRecheck() bool {
+	if x != nil {
+		return x.Recheck
+	}
+	return false
 }
 
 type LoginResp struct {
@@ -5094,7 +5102,7 @@ const file_wire_peer_proto_rawDesc = "" +
 	"\n" +
 	"LocateResp\x123\n" +
 	"\blocation\x18\x01 \x01(\v2\x17.baton.wire.v1.LocationR\blocation\x12#\n" +
-	"\rattempt_ended\x18\x02 \x01(\bR\fattemptEnded\"\xcd\x01\n" +
+	"\rattempt_ended\x18\x02 \x01(\bR\fattemptEnded\"\xe7\x01\n" +
 	"\bLoginReq\x12\x18\n" +
 	"\asession\x18\x01 \x01(\tR\asession\x12\x12\n" +
 	"\x04user\x18\x02 \x01(\tR\x04user\x12/\n" +
@@ -5102,7 +5110,8 @@ const file_wire_peer_proto_rawDesc = "" +
 	"\x04open\x18\x04 \x01(\bR\x04open\x12\x18\n" +
 	"\acurrent\x18\x05 \x01(\bR\acurrent\x12\x1c\n" +
 	"\tforwarded\x18\x06 \x01(\bR\tforwarded\x12\x16\n" +
-	"\x06claims\x18\a \x01(\fR\x06claims\"\x83\x01\n" +
+	"\x06claims\x18\a \x01(\fR\x06claims\x12\x18\n" +
+	"\arecheck\x18\b \x01(\bR\arecheck\"\x83\x01\n" +
 	"\tLoginResp\x123\n" +
 	"\blocation\x18\x01 \x01(\v2\x17.baton.wire.v1.LocationR\blocation\x12*\n" +
 	"\x05login\x18\x02 \x01(\v2\x14.baton.wire.v1.LoginR\x05login\x12\x15\n" +

@@ -131,8 +131,23 @@ func (t *Timer) FirstDueUS() uint64 { return cmp.Or(t.GetState().GetScheduledUs(
 func (t *Timer) IsAppAlarm() bool { return t.GetId().GetKind() == TimerKind_TIMER_KIND_APP_ALARM }
 
 // MayRunEarly reports whether the timer has an app's alarm that only pauses after a failure, so that new code may try it at once.
-func (t *Timer) MayRunEarly() bool {
-	return t.IsAppAlarm() && t.GetState().GetFailures() > 0 && !t.GetState().GetKept().GetNeedsRetry()
+func (t *Timer) MayRunEarly() bool { return t.IsAppAlarm() && t.PausesAfterFailure() }
+
+// PausesAfterFailure reports whether the timer has an alarm, of an app or of Go, that has failed and will run again by itself.
+func (t *Timer) PausesAfterFailure() bool {
+	isAlarm := t.IsAppAlarm() || t.GetId().GetKind() == TimerKind_TIMER_KIND_ALARM
+	return isAlarm && t.GetState().GetFailures() > 0 && !t.GetState().GetKept().GetNeedsRetry()
+}
+
+// AlarmName returns the name of an alarm without its key. In Go, the key is the part of the name after the first slash.
+func (id *TimerID) AlarmName() string {
+	name, _, _ := strings.Cut(id.GetName(), "/")
+	return name
+}
+
+// HasNameOf reports whether two alarms differ at most in their keys.
+func (id *TimerID) HasNameOf(other *TimerID) bool {
+	return id.GetKind() == other.GetKind() && id.AlarmName() == other.AlarmName()
 }
 
 // NextOccurrence returns the state and the time of a recurring alarm's first occurrence after nowUS. The occurrence s was

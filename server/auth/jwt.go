@@ -21,6 +21,7 @@ import (
 	"github.com/golang-jwt/jwt/v5"
 
 	"github.com/baton-cluster/baton/handlers"
+	"github.com/baton-cluster/baton/internal/api"
 	"github.com/baton-cluster/baton/internal/env/livefile"
 	"github.com/baton-cluster/baton/internal/wire"
 )
@@ -33,10 +34,11 @@ type JWT struct {
 	// A file is read again when it changes. A set is fetched again after the max-age of its
 	// Cache-Control header, from five seconds to an hour, and when no key of it verifies a token.
 	Keys string
-	// Issuer and Audience, if set, must match a token's iss and aud claims. Set
-	// Audience if other applications get tokens from the same issuer; otherwise
-	// their tokens are valid here too.
-	Issuer, Audience string
+	// Issuer, if set, must match a token's claim iss.
+	Issuer string
+	// Audience is the name, or the names separated by commas, of which a token's claim aud must have one. Without it, a token
+	// must have no such claim, because it was then issued for another application (RFC 7519, section 4.1.3).
+	Audience string
 	// UserClaim is the claim that names the user: a string or an integer. The default is sub. Revocations, openers
 	// and the owners of sessions are stored by name, so they no longer apply to their users if it changes.
 	UserClaim string
@@ -69,7 +71,7 @@ func (j JWT) Authorize(ctx context.Context) (func(context.Context, Request) (han
 		options = append(options, jwt.WithIssuer(j.Issuer))
 	}
 	if j.Audience != "" {
-		options = append(options, jwt.WithAudience(j.Audience))
+		options = append(options, jwt.WithAudience(append(splitAudiences(j.Audience), j.Audience)...))
 	}
 	options = slices.Clip(options)
 	return func(ctx context.Context, r Request) (handlers.Identity, error) {
@@ -80,6 +82,12 @@ func (j JWT) Authorize(ctx context.Context) (func(context.Context, Request) (han
 		err := verify(ctx, r, func(keys jwt.Keyfunc) error { return claims.parse(r, keys, options) })
 		if err != nil {
 			return handlers.Identity{}, refusalOf(err)
+		}
+		if j.Audience == "" && len(claims.Audience) > 0 && !api.AcceptsAnyAudience(ctx, claims.Audience) {
+			return handlers.Identity{}, notAuthorised(
+				"the token is for the audience %q, and none is set here: if that is this application, set auth-audience",
+				[]string(claims.Audience),
+			)
 		}
 		user, err := claims.user(cmp.Or(j.UserClaim, "sub"))
 		if err != nil {
@@ -98,6 +106,15 @@ func (j JWT) Authorize(ctx context.Context) (func(context.Context, Request) (han
 		}
 		return id, nil
 	}, nil
+}
+
+func splitAudiences(list string) (names []string) {
+	for name := range strings.SplitSeq(list, ",") {
+		if name = strings.TrimSpace(name); name != "" {
+			names = append(names, name)
+		}
+	}
+	return names
 }
 
 // claims holds the registered claims of RFC 7519.

@@ -144,7 +144,7 @@ func withKeyFile(t *testing.T, j JWT, key *ecdsa.PrivateKey) func(context.Contex
 // TestTokenOpensNoSession: whatever its claims say, a token only resumes a session, or logs in.
 func TestTokenOpensNoSession(t *testing.T) {
 	key := newKey(t)
-	authorize := withKeyFile(t, JWT{}, key)
+	authorize := withKeyFile(t, JWT{Audience: "baton"}, key)
 	for _, claim := range []any{nil, "*", "lobby", "{generated}", []string{"lobby", "user-{sub}"}} {
 		text := token(t, key, jwt.SigningMethodES256, func(_ map[string]any, m jwt.MapClaims) { m["baton_sessions"] = claim })
 		for _, r := range []Request{
@@ -174,13 +174,13 @@ func TestReturningClient(t *testing.T) {
 		m["exp"] = end.Unix()
 	})
 	r := Request{Credentials: []byte(text), Resume: true}
-	authorize := withKeyFile(t, JWT{}, key)
+	authorize := withKeyFile(t, JWT{Audience: "baton"}, key)
 	id, err := authorize(t.Context(), r)
 	if err != nil || !id.IssuedAt.Equal(issued) || !id.Expires.Equal(end.Add(clockSkew)) {
 		t.Fatalf("%+v, %v", id, err)
 	}
 	r.Previous = &id
-	if _, err := withKeyFile(t, JWT{}, newKey(t))(t.Context(), r); wire.CodeOf(err) != wire.Code_NOT_AUTHORISED {
+	if _, err := withKeyFile(t, JWT{Audience: "baton"}, newKey(t))(t.Context(), r); wire.CodeOf(err) != wire.Code_NOT_AUTHORISED {
 		t.Errorf("after its key was removed: %v", err)
 	}
 	r.Now = id.Expires
@@ -192,7 +192,7 @@ func TestReturningClient(t *testing.T) {
 // TestUserClaim: the chosen claim names the user, and the identity has all claims.
 func TestUserClaim(t *testing.T) {
 	key := newKey(t)
-	authorize := withKeyFile(t, JWT{UserClaim: "https://example.com/uid"}, key)
+	authorize := withKeyFile(t, JWT{Audience: "baton", UserClaim: "https://example.com/uid"}, key)
 	for value, want := range map[any]string{"bob": "bob", uint64(1<<63 + 1): "9223372036854775809", "": "", nil: "", true: "", 1.5: ""} {
 		text := token(t, key, jwt.SigningMethodES256, func(_ map[string]any, c jwt.MapClaims) {
 			c["https://example.com/uid"] = value
@@ -204,6 +204,26 @@ func TestUserClaim(t *testing.T) {
 		}
 		if want != "" && (id.Name != want || !strings.Contains(string(id.Claims), `"roles":["editor"]`)) {
 			t.Errorf("the claim %v: %q with %s, %v", value, id.Name, id.Claims, err)
+		}
+	}
+}
+
+func TestTokenForAnotherApplication(t *testing.T) {
+	key := newKey(t)
+	for _, c := range []struct {
+		audience string
+		claim    any
+		want     wire.Code
+	}{
+		{"", "blog", wire.Code_NOT_AUTHORISED},
+		{"", nil, wire.Code_OK},
+		{"shop,app", []string{"blog", "app"}, wire.Code_OK},
+		{"shop,app", "blog", wire.Code_NOT_AUTHORISED},
+	} {
+		text := token(t, key, jwt.SigningMethodES256, func(_ map[string]any, claims jwt.MapClaims) { claims["aud"] = c.claim })
+		_, err := withKeyFile(t, JWT{Audience: c.audience}, key)(t.Context(), Request{Resume: true, Credentials: []byte(text)})
+		if wire.CodeOf(err) != c.want {
+			t.Errorf("%+v: %v", c, err)
 		}
 	}
 }

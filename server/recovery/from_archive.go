@@ -14,8 +14,9 @@ import (
 type replayed struct {
 	archive.Plan
 	archive.Reached
-	Cluster   string
-	TakenBack []string
+	Cluster     string
+	TakenBack   []string
+	Withdrawals []Withdrawal
 }
 
 // replayArchive does the work of RestoreAt.
@@ -24,7 +25,7 @@ func replayArchive(ctx context.Context, c NewCluster, from Moment, last lastStep
 	if err != nil {
 		return out, err
 	}
-	err = c.restore(ctx, last, func(draft *offline.Draft) (err error) {
+	err = c.restore(ctx, last, func(draft *offline.Draft, chosen *store.LaterAccess) (err error) {
 		done, total := int64(0), cut.Bytes()
 		if !c.Empty {
 			total += cut.BytesAfter()
@@ -44,10 +45,12 @@ func replayArchive(ctx context.Context, c NewCluster, from Moment, last lastStep
 			}
 			return draft.Store().BecomeEmptyCell(other, c.Cell)
 		}
-		out.Reached, err = r.Replay(ctx, cut, draft.FSM())
-		if err == nil {
-			out.TakenBack = r.TakenBack(ctx, cut.Chain, draft.Store().Reader, nil)
+		if out.Reached, err = r.Replay(ctx, cut, draft.FSM()); err != nil {
+			return err
 		}
+		later := r.ReadLaterAccess(ctx, cut.Chain, draft.Store().Reader)
+		out.TakenBack = later.TakenBack
+		*chosen, out.Withdrawals, err = from.chooseLaterAccess(later, c.ClusterID == "")
 		return err
 	})
 	return out, err

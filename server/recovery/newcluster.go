@@ -48,9 +48,11 @@ type NewCluster struct {
 	RedisBudget, DiskBudget uint64
 	// BackupKeys lets Restore read a backup that is encrypted to any of them.
 	BackupKeys []backup.PrivateKey
-	// NoBackups removes the target from the new cluster's backup policy. Set it for a copy, which would otherwise write
-	// its backups beside those of its original.
+	// NoBackups removes the target from the new cluster's backup policy.
 	NoBackups bool
+	// IsCopy makes a cluster that does no harm beside its original: it writes no backups, has no API tokens, and its alarms and
+	// tasks wait for an operator.
+	IsCopy bool
 	// CountTime makes the time since the restored moment count for the TTLs of sessions and the waits of tasks.
 	// Otherwise Restore gives each the time that it had left at that moment. Recover ignores it, and always counts the time.
 	CountTime bool
@@ -159,11 +161,13 @@ type lastStep func(*store.Store) error
 
 // restoreFile does the work of Restore.
 func restoreFile(ctx context.Context, c NewCluster, r io.Reader, last lastStep) error {
-	return c.restore(ctx, last, func(draft *offline.Draft) error { return c.readCell(draft.UntilFailure(r), draft.Store()) })
+	return c.restore(ctx, last, func(draft *offline.Draft, _ *store.LaterAccess) error {
+		return c.readCell(draft.UntilFailure(r), draft.Store())
+	})
 }
 
-// restore is Restore for the state that fill gives an empty draft.
-func (c NewCluster) restore(ctx context.Context, last lastStep, fill func(*offline.Draft) error) error {
+// restore is Restore for the state that fill gives an empty draft. fill also sets what is known of later changes of access.
+func (c NewCluster) restore(ctx context.Context, last lastStep, fill func(*offline.Draft, *store.LaterAccess) error) error {
 	host, port, err := net.SplitHostPort(c.MgmtAddr)
 	if err != nil || host == "" || port == "" || port == "0" {
 		return wire.Errorf(wire.Code_BAD_REQUEST, "the management address %q must be HOST:PORT as others reach it", c.MgmtAddr)
@@ -193,7 +197,7 @@ func (c NewCluster) restore(ctx context.Context, last lastStep, fill func(*offli
 	}
 	defer draft.Close()
 	st, recovery := draft.Store(), c.recovery()
-	if err := fill(draft); err != nil {
+	if err := fill(draft, &recovery.Later); err != nil {
 		return draft.Explain(err)
 	}
 	if recovery.ClusterID, err = c.checkClusterID(st); err != nil {
@@ -205,13 +209,18 @@ func (c NewCluster) restore(ctx context.Context, last lastStep, fill func(*offli
 	if err := c.checkClock(st, "", env.OSClock{}.Wall()); err != nil {
 		return err
 	}
-	if lockOut := st.Trust().GetSuccession(); lockOut != nil && !c.InitPKI {
+	trust := st.Trust()
+	if later := recovery.Later.Settings; later != nil {
+		trust = later.Trust
+	}
+	if lockOut := trust.GetSuccession(); lockOut != nil && !c.InitPKI {
 		if keys, err = c.installLockOut(lockOut); err != nil {
 			return err
 		}
 	}
 	recovery.PausesTTLs = !c.CountTime
-	recovery.PredatesLockOut = c.hasLaterLockOut(st)
+	keepsLaterLockOut := len(trust.GetSuccession().GetAuthorities()) > len(st.Trust().GetSuccession().GetAuthorities())
+	recovery.PredatesLockOut = keepsLaterLockOut || c.hasLaterLockOut(st)
 	draft.BeforeFinish = func() error { return cmp.Or(last(st), ctx.Err()) }
 	return off.Restore(draft, c.Name, c.MgmtAddr, recovery, keys)
 }
@@ -345,7 +354,8 @@ func (c NewCluster) recovery() store.Recovery {
 		By:          by,
 		RedisBudget: c.RedisBudget,
 		DiskBudget:  c.DiskBudget,
-		NoBackups:   c.NoBackups,
+		NoBackups:   c.NoBackups || c.IsCopy,
+		IsCopy:      c.IsCopy,
 		EndsLogins:  c.Logins == EndLogins,
 	}
 }

@@ -19,6 +19,12 @@ type Moment struct {
 	FromCluster string
 	// FromChains names one chain for each cell that has several in that cluster, as after the cell's recovery.
 	FromChains []string
+	// Without names the later revocations that the restore must not repeat, because a thief has made them: as token:NAME,
+	// user:NAME, session:ID, or by:OPERATOR.
+	Without []string
+	// Access is LatestAccess or RestoredAccess. It is required if operators, lock-outs or access rules have changed after the
+	// moment, and says which of them the new cluster has.
+	Access string
 	// OnProgress, if set, is called often with the bytes that have been read, and with the bytes to read.
 	OnProgress func(done, total int64)
 }
@@ -40,8 +46,9 @@ type Restored struct {
 	EarlyEnds []EarlyEnd `json:"early_ends,omitempty"`
 	// OtherHistories has a warning for each clone or rollback that has had another history than the restored one.
 	OtherHistories []string `json:"other_histories,omitempty"`
-	// TakenBack has a line of text for each later revocation, lock-out and access rule in this cell's log.
-	// The new cluster lacks them.
+	// Withdrawals lists the later revocations in this cell's log.
+	Withdrawals []Withdrawal `json:"withdrawals,omitempty"`
+	// TakenBack has a line of text for each later expulsion, and change of the backups' keys. The new cluster lacks them.
 	TakenBack []string `json:"taken_back,omitempty"`
 }
 
@@ -66,7 +73,7 @@ func RestoreAt(ctx context.Context, c NewCluster, at Moment) (Restored, error) {
 	}
 	return Restored{
 		SnapshotInfo: info, FromCluster: read.Cluster, ReachedIndex: read.Index, ReachedTime: read.Reached.Time,
-		At: read.Plan.Time, IsEarlier: read.IsEarlier, EarlyEnds: ends, TakenBack: read.TakenBack,
+		At: read.Plan.Time, IsEarlier: read.IsEarlier, EarlyEnds: ends, TakenBack: read.TakenBack, Withdrawals: read.Withdrawals,
 		OtherHistories: read.OtherHistories(),
 	}, nil
 }

@@ -34,6 +34,7 @@ type Cluster interface {
 }
 
 var unchecked = []string{
+	"whether a node of 0.7 has a web or Redis port without TLS: start the new build with --allow-plaintext there, or give the port a certificate",
 	"the flags, variables and configuration file of each node, and the programs of your clients and apps: read CHANGELOG.md",
 	"the machines that run `baton snapshot` or `baton export`: give them the new build before you finalize",
 	"the files and indexes of each node: run `baton verify --deep`",

@@ -30,9 +30,6 @@ type Rule struct {
 // Rules is a list of rules.
 type Rules []Rule
 
-// BuildRules holds the rules of this build. `baton upgrade check` and `baton upgrade finalize` both apply them.
-var BuildRules Rules
-
 // Check returns the settings that would fail if a cluster rose from the given feature level to that of this build.
 func (rules Rules) Check(ctx context.Context, from Source, level uint32) (problems []Problem, err error) {
 	var s *Settings

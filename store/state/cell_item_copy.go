@@ -121,15 +121,15 @@ func (tx *Tx) DropStalledCopy(session string) {
 	}
 }
 
-// noteChangedItems marks changed items to be sent again, if the session's items are being copied to another cell. The
-// given space is that of the collection to which the items belong.
-func (tx *Tx) noteChangedItems(session string, in *table.Space, changes []*wire.ItemChange) {
+// noteChangedRows marks the rows of changed items in one table to be sent again, if the session's items are being copied to
+// another cell. The given space is that of the collection to which the items belong.
+func (tx *Tx) noteChangedRows(session string, in *table.Space, tableID byte, changes []*wire.ItemChange) {
 	p := tx.Cells().ItemCopy(session)
 	if p == nil {
 		return
 	}
 	for _, c := range changes {
-		key := append(table.NewKey().Uint(in.Number()), ItemsID).Tail(c.GetKey())
+		key := append(table.NewKey().Uint(in.Number()), tableID).Tail(c.GetKey())
 		changedItems.In(&p.changed).Put(tx, &changedItem{string(key), tx.Position(), len(c.GetValue())})
 	}
 	p.waitsSinceUS = tx.EntryTimeUS()

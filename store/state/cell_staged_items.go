@@ -61,13 +61,17 @@ func (c Cells) stagedItems(session string) *stagedItems {
 
 // IsValidPiece reports whether a batch of a session's items, which another cell has sent, is well formed.
 func IsValidPiece(p *wire.ItemPiece) bool {
-	isItem := func(key table.Key, value []byte) bool {
+	isKey := func(key table.Key) bool {
 		number, rest := key.CutUint()
-		return slices.Contains(p.GetSpaces(), number) && table.Row{Key: rest, Value: value}.Check(true) == nil && rest[0] == ItemsID
+		return slices.Contains(p.GetSpaces(), number) && len(rest) > 0 && (rest[0] == ItemsID || rest[0] == ItemPayersID)
+	}
+	isRow := func(r *wire.Row) bool {
+		_, rest := table.Key(r.GetKey()).CutUint()
+		return isKey(r.GetKey()) && table.Row{Key: rest, Value: r.GetValue()}.Check(true) == nil
 	}
 	return p.GetCopy() != 0 && len(p.GetSpaces()) <= wire.AllCollectionsMax &&
-		!slices.ContainsFunc(p.GetRows(), func(r *wire.Row) bool { return !isItem(r.GetKey(), r.GetValue()) }) &&
-		!slices.ContainsFunc(p.GetRemoved(), func(key []byte) bool { return !isItem(key, nil) })
+		!slices.ContainsFunc(p.GetRows(), func(r *wire.Row) bool { return !isRow(r) }) &&
+		!slices.ContainsFunc(p.GetRemoved(), func(key []byte) bool { return !isKey(key) })
 }
 
 // HasLaterPiece reports whether the batch of items p is outdated: this cell has already staged a batch for the same
@@ -103,7 +107,11 @@ func (tx *Tx) StagePiece(p *wire.ItemPiece) {
 	}
 	for _, removed := range p.GetRemoved() {
 		space, key := find(removed)
-		items.In(space).Delete(tx, &entry{key: string(key[1:])})
+		if key[0] == ItemPayersID {
+			itemPayers.In(space).Delete(tx, &itemPayer{key: string(key[1:])})
+		} else {
+			items.In(space).Delete(tx, &entry{key: string(key[1:])})
+		}
 	}
 	s.copy, s.position = p.GetCopy(), p.GetPosition()
 	stagedCopies.Put(tx, s)

@@ -37,6 +37,9 @@ func (r *Reader) FeatureLevel() uint32 { return r.cluster.GetFeatureLevel() }
 // log entries, which must give the results and the state that they gave then (S17).
 func (r *Reader) IsAtLevel5() bool { return r.FeatureLevel() == 5 }
 
+// IsFinal reports whether the cluster has reached a feature level, and so follows that level's rules.
+func (r *Reader) IsFinal(level uint32) bool { return r.FeatureLevel() >= level }
+
 // Voters returns the log index of the current voter configuration, or 0, and the sorted ids of its voters.
 func (r *Reader) Voters() (config uint64, voters []string) {
 	return r.cluster.GetVoterConfig(), r.cluster.GetVoters()

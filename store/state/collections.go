@@ -209,7 +209,7 @@ func (tx *Tx) ChangeCollection(s *Session, c *wire.CollectionChange) {
 			items.In(&l.items).PutBlind(tx, e, former)
 		}
 	}
-	tx.noteChangedItems(s.ID, &l.items, c.GetItems())
+	tx.noteChangedRows(s.ID, &l.items, ItemsID, c.GetItems())
 }
 
 // Items returns the items of a collection. There are none if the session has no collection of that name.

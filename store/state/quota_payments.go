@@ -18,9 +18,10 @@ const pendingFreeBytes = 1 << 10
 type payment struct {
 	session            string
 	payer              wire.CallerKey
-	bytes, own, unread int  // as in Usage
-	pending            int  // for replies and pushes that are not acknowledged; part of Usage.Bytes
-	isSponsor          bool // see Session.Sponsor
+	bytes, own, unread int           // as in Usage
+	pending            int           // for replies and pushes that are not acknowledged; part of Usage.Bytes
+	isSponsor          bool          // see Session.Sponsor
+	items              []itemPayment // parts of bytes; see quota_item_payers.go
 }
 
 func (p *payment) exists() bool { return p.bytes > 0 || p.unread > 0 || p.pending > 0 || p.isSponsor }
@@ -37,7 +38,11 @@ var payments = table.Declare(&table.Table[payment]{
 		table.Number(c, &p.own)
 		table.Number(c, &p.unread)
 		table.Number(c, &p.pending)
-		c.Bool(&p.isSponsor)
+		hasItems := len(p.items) > 0
+		c.Flags(&p.isSponsor, &hasItems)
+		if hasItems {
+			table.List(c, &p.items, (*itemPayment).code)
+		}
 	},
 	Valid:   (*payment).exists,
 	Indexes: []*table.Index[payment]{paymentsBySize, paymentsByPending, paymentsByUser},
@@ -57,7 +62,7 @@ func largestFirst(id byte, size func(*payment) int) *table.Index[payment] {
 }
 
 var (
-	paymentsBySize    = largestFirst(181, func(p *payment) int { return p.bytes })
+	paymentsBySize    = largestFirst(181, (*payment).otherBytes)
 	paymentsByPending = largestFirst(183, func(p *payment) int { return p.pending })
 	paymentsByUser    = &table.Index[payment]{ID: 182, Key: func(k table.Key, p *payment) table.Key {
 		if p.payer.Kind != wire.CallerUser {
@@ -123,14 +128,18 @@ var noPayer = wire.CallerKey{Kind: wire.CallerToken, Name: "\x00"}
 // ChargeNobody makes the stored bytes of a new session count for no user.
 func (tx *Tx) ChargeNobody(s *Session) { tx.pay(s, payment{payer: noPayer, bytes: s.StoredBytes()}) }
 
-// pay adds to the payment of add.payer. It returns the change of the payment's bytes, which never fall below zero.
+// pay adds to the payment of add.payer. It returns the change of the payment's bytes, which never fall below zero. What is
+// paid for items that name the payer changes only by add.items, which must then make up add.bytes.
 func (tx *Tx) pay(s *Session, add payment) int {
 	if add.bytes == 0 && add.unread == 0 && add.pending == 0 {
 		return 0
 	}
 	p := tx.findPayment(s, add.payer)
 	existed := p.exists()
-	bytes := max(add.bytes, -p.bytes)
+	for _, l := range add.items {
+		p.addItems(l)
+	}
+	bytes := max(add.bytes, -p.otherBytes())
 	p.bytes += bytes
 	p.own = max(0, min(p.own+add.own, p.bytes))
 	p.unread += add.unread

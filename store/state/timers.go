@@ -91,8 +91,11 @@ func (r *Reader) SessionTimers(session string) []*wire.Timer {
 	if s == nil {
 		return nil
 	}
-	return slices.Collect(timers.In(&s.Rows).All(r))
+	return r.TimersOf(s)
 }
+
+// TimersOf is SessionTimers for a session's header.
+func (r *Reader) TimersOf(s *Session) []*wire.Timer { return slices.Collect(timers.In(&s.Rows).All(r)) }
 
 // CountTimers returns the number of a session's retry timers, and that of its other timers which count for a user.
 func (r *Reader) CountTimers(s *Session, user wire.CallerKey) (retries, ofUser int) {

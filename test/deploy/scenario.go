@@ -98,7 +98,13 @@ func (s *scenario) startNodes(ctx context.Context, profile string) error {
 		n.Args = append(n.Args, "--http", addrs[i], "--redis", addrs[localcluster.Size+i], "--set", "handler-timeout=10m")
 		// The session of the hanging call must stay on its node.
 		n.Args = append(n.Args, "--set", "spread=off")
-		n.Args = append(n.Args, "--set", "backup-to="+filepath.Join(s.cluster.Dir, "backups")) // for the panel of backups
+		n.Args = append(
+			n.Args,
+			"--set",
+			"backup-encrypt-to=none",
+			"--set",
+			"backup-to="+filepath.Join(s.cluster.Dir, "backups"),
+		) // for the panel of backups
 	}
 	if err := errors.Join(os.Setenv(envVersion, "v1"), os.Setenv(envSlow, s.faults.SlowMethod)); err != nil {
 		return err

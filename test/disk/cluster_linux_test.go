@@ -59,7 +59,17 @@ func startCluster(t *testing.T, volumeMiB [localcluster.Size]int, flags ...strin
 		nodes.Close()
 	})
 	nodes.SetProfile("wan") // the machine may be busy
-	nodes.AddFlags("--supervise=false", "--set", "user-rate=none", "--set", "backup-to="+t.TempDir(), "--set", "backup-retain=1m")
+	nodes.AddFlags(
+		"--supervise=false",
+		"--set",
+		"user-rate=none",
+		"--set",
+		"backup-encrypt-to=none",
+		"--set",
+		"backup-to="+t.TempDir(),
+		"--set",
+		"backup-retain=1m",
+	)
 	nodes.AddFlags(flags...)
 	rig.Must(t, nodes.Run(t.Context()))
 	c.client, err = baton.Dial(t.Context(), baton.ClientConfig{Addrs: nodes.UserAddrs(0), PKI: nodes.PKI})

@@ -81,7 +81,8 @@ func TestFirstCluster(t *testing.T) {
 		t.Errorf("the program's version is %+v", v)
 	}
 	first.start("baton start --init")
-	join := strings.TrimSpace(awaitShell(t, "grep BATON_JOIN_TOKEN= "+first.node.log))
+	create := strings.TrimSpace(awaitShell(t, "grep -o 'baton token create[^`]*' "+first.node.log)) // a log gets no token
+	join := "BATON_JOIN_TOKEN=" + strings.TrimSpace(awaitShell(t, first.wrap(create))) + " baton start --join " + first.ip + ":7401"
 	second.start(join)
 	third.start(join)
 	machines := []*machine{first, second, third}

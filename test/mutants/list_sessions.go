@@ -211,7 +211,7 @@ var sessionMutants = []Mutant{
 		Complaint: `the owner has read 1 after`,
 		Edits: []Edit{
 			{"worker/node_unowned.go", "return !isAwake &&", "return (!isAwake || kv.IsRead(req.GetCall().GetMethod())) &&"},
-			{"worker/internal/unowned/unowned.go", "case !st.NeedsNoOwner(s), ", "case "},
+			{"worker/internal/unowned/unowned.go", "!st.NeedsNoOwner(s), s.StateVersion", "s.StateVersion"},
 		},
 	},
 	{

@@ -91,7 +91,7 @@ func loginOnTwoDevices(p *path) {
 }
 
 func expulsion(p *path) {
-	id := p.prepare(p.name("ada"), baton.OpenOptions{ID: p.id("doc"), Shared: true})
+	id := p.prepare(p.name("ada"), baton.OpenOptions{ID: p.id("doc-ada"), Shared: true})
 	ada, bob, eve := p.logIn("ada", id), p.logIn("bob", id), p.logIn("eve", id)
 	p.share(ada, "bob", "call")
 	p.share(ada, "eve", "call")
@@ -118,7 +118,7 @@ func expulsion(p *path) {
 }
 
 func loginAndCrash(p *path) {
-	c, id := p.cluster, p.prepare(p.name("ada"), baton.OpenOptions{ID: p.id("doc"), Shared: true})
+	c, id := p.cluster, p.prepare(p.name("ada"), baton.OpenOptions{ID: p.id("doc-ada"), Shared: true})
 	logIn := func(user string) session {
 		return p.driver.dial(p.T, c, login{addr: p.entry().User, spare: c.peer.User, credentials: p.name(user)}).session(id, nil)
 	}
@@ -138,7 +138,7 @@ func loginAndCrash(p *path) {
 }
 
 func unauthorized(p *path) {
-	id := p.prepare(p.name("ada"), baton.OpenOptions{ID: p.id("doc"), Shared: true})
+	id := p.prepare(p.name("ada"), baton.OpenOptions{ID: p.id("doc-ada"), Shared: true})
 	p.checkCallRefused("a client without credentials", p.dial("").session(id, nil), "not_authorised")
 	eve := p.dial(p.name("eve"))
 	p.checkRefusalsAreFree(func() {

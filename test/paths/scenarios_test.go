@@ -254,8 +254,8 @@ func (p *path) limitSessions(n uint64) {
 func quota(p *path) {
 	p.limitSessions(3)
 	user := p.name("ada")
-	kept := p.prepare(user, baton.OpenOptions{ID: p.id("kept")})
-	watched := p.prepare(user, baton.OpenOptions{ID: p.id("watched")})
+	kept := p.prepare(user, baton.OpenOptions{ID: p.id("kept-ada")})
+	watched := p.prepare(user, baton.OpenOptions{ID: p.id("watched-ada")})
 	f := p.listen(p.join(user, watched))
 	rig.Must(p, until(p.ctx, "the listener is there", func() bool {
 		return slices.ContainsFunc(p.clients(watched, user), func(c admin.ClientInfo) bool { return c.IdleUS == 0 })

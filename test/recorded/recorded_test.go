@@ -199,6 +199,7 @@ func (c *cluster) finishWorkflows(token string, languages []string, workflows []
 func (c *cluster) finalize() {
 	c.t.Helper()
 	c.run("verify", "--deep")
+	c.run("settings", "set", "backup-encrypt-to=none")
 	c.run("upgrade", "finalize")
 	c.awaitLevel(wire.FeatureLevel)
 	c.run("verify", "--deep")

@@ -61,7 +61,7 @@ func TestRecordCluster(t *testing.T) {
 		n.stop(t)
 	}
 	c.start()
-	c.run("settings", "set", "backup-to="+bucket, "backup-interval=1s", "backup-retain=forever")
+	c.run("settings", "set", "backup-to="+bucket, "backup-encrypt-to=none", "backup-interval=1s", "backup-retain=forever")
 	c.markMoment(f, "base")
 	c.recordRound(f, "b", languages)
 	c.markMoment(f, "recorded")

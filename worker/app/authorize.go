@@ -9,6 +9,9 @@ import (
 	"github.com/baton-cluster/baton/worker/handler"
 )
 
+// anyField stands for all fields of the state in the reply of authorize.
+const anyField = "*"
+
 // Authorize implements handler.Authorizer. It first asks the Go handlers that are compiled into the node. Only if they
 // have no authorization hook for the session, it asks an app, which is a separate process that serves the session's type.
 func (r Router) Authorize(v *handler.View, s handler.SessionInfo) (wire.Permission, error) {
@@ -18,9 +21,24 @@ func (r Router) Authorize(v *handler.View, s handler.SessionInfo) (wire.Permissi
 	}
 	var answer struct {
 		Permission string `json:"permission"`
+		// Fields names the fields of the state that the hook has read. If it is missing, the hook has read all that it has got.
+		Fields []string `json:"fields"`
 	}
-	if err := r.ask(v, &request{Kind: kindAuthorize, Name: "authorize", Opener: s.Opener}, &answer); err != nil {
+	asking := &run{pool: r.Pool, view: v, req: &request{Kind: kindAuthorize, Name: "authorize", Opener: s.Opener}}
+	asking.recording, asking.isOwners = v.Recording(s.Reads), s.IsOwners
+	if err := asking.ask(&answer); err != nil {
 		return 0, err
+	}
+	s.Reads.AddKey(VersionKey)
+	if answer.Fields == nil && asking.hasMissed {
+		s.Reads.AddScan(wire.AppPrefix, "")
+	}
+	for _, field := range answer.Fields {
+		if field == anyField {
+			s.Reads.AddScan(wire.AppPrefix, "")
+		} else {
+			s.Reads.AddKey(wire.AppPrefix + field)
+		}
 	}
 	for permission := wire.Permission_PERMISSION_LISTEN; permission <= wire.Permission_PERMISSION_CLOSE; permission++ {
 		if answer.Permission == permission.Label() {
@@ -47,7 +65,8 @@ func (r Router) AuthorizeOpen(v *handler.View) (time.Duration, error) {
 		TTLMS   float64 `json:"ttl_ms"`
 		Forever bool    `json:"forever"`
 	}
-	if err := r.ask(v, &request{Kind: kindAuthorizeOpen, Name: "authorizeOpen"}, &answer); err != nil {
+	asking := &run{pool: r.Pool, view: v, req: &request{Kind: kindAuthorizeOpen, Name: "authorizeOpen"}}
+	if err := asking.ask(&answer); err != nil {
 		return 0, err
 	}
 	if answer.Forever {
@@ -59,10 +78,10 @@ func (r Router) AuthorizeOpen(v *handler.View) (time.Duration, error) {
 // ask runs the hook authorize or authorizeOpen in an app, and decodes the hook's reply into answer. If the app needs a
 // newer version of the session's state, ask has the session migrated and returns handler.ErrUpgraded, so that the
 // caller tries again with a new view.
-func (r Router) ask(v *handler.View, req *request, answer any) error {
-	reply, err := (&run{pool: r.Pool, view: v, req: req}).execute()
-	if err == handler.ErrNeedsUpgrade {
-		err = cmp.Or(r.Pool.awaitMigration(v.Context(), v.Session()), handler.ErrUpgraded)
+func (r *run) ask(answer any) error {
+	reply, err := r.execute()
+	if err == handler.ErrNeedsUpgrade && !r.isOwners {
+		err = cmp.Or(r.pool.awaitMigration(r.view.Context(), r.view.Session()), handler.ErrUpgraded)
 	}
 	if err != nil {
 		return err

@@ -5,7 +5,6 @@ import (
 	"strings"
 
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/internal/wire/kv"
 	"github.com/baton-cluster/baton/store/state"
 	"github.com/baton-cluster/baton/worker/handler"
 	"github.com/baton-cluster/baton/worker/room"
@@ -121,8 +120,7 @@ func (r Router) Query(v *handler.View, method string, payload []byte) ([]byte, e
 }
 
 // routeMethod reports whether a call or query goes to an app instead of the node's own application. It fails with
-// UNKNOWN_METHOD if neither can have the method, and with PERMISSION_DENIED if an unprivileged client calls a built-in
-// key-value method in a session of an app.
+// UNKNOWN_METHOD if neither can have the method.
 func (r Router) routeMethod(v *handler.View, method string) (toApp bool, err error) {
 	m := r.Application.Method(method)
 	if yieldsToApps(method, m) {
@@ -137,10 +135,6 @@ func (r Router) routeMethod(v *handler.View, method string) (toApp bool, err err
 			)
 		}
 		return true, nil
-	}
-	// With the built-in key-value methods, a client could forge the app's pushes, and fill the session's state.
-	if strings.HasPrefix(method, kv.MethodPrefix) && !v.MayCallInternal() && r.isServedByApps(v.Session()) {
-		return false, wire.Errorf(wire.Code_PERMISSION_DENIED, "in a session of an app, %s needs the permission internal", method)
 	}
 	return false, nil
 }

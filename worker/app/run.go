@@ -21,6 +21,9 @@ type run struct {
 	req  *request
 	// hasMissed is set once an app has asked for the session's state.
 	hasMissed bool
+	// recording serves the reads of authorize in place of view. isOwners is that of handler.SessionInfo.
+	recording *handler.View
+	isOwners  bool
 }
 
 // execute sends the request to an app, applies the app's result to the transaction, and returns the reply. If the app
@@ -166,7 +169,7 @@ func (r *run) send(c *conn) (*message, error) {
 	ctx := r.view.Context()
 	r.req.Traceparent = tracing.FromContext(ctx)
 	// Wait until the user may have another request at this app; see turns.go.
-	turn, err := c.turns.take(ctx, r.view.User(), r.tx != nil, l.interrupted)
+	turn, err := c.turns.take(ctx, r.view.User(), r.tx != nil || r.isOwners, l.interrupted)
 	if err == errAppLost {
 		return nil, nil
 	} else if err != nil {
@@ -257,7 +260,7 @@ func (r *run) serveRead(ctx context.Context, c *conn, m *message) (err error) {
 	if !r.req.onlyReads() {
 		err = applyEdits(r.tx, m.Edits)
 	}
-	from := handler.Reader(r.view)
+	from := handler.Reader(cmp.Or(r.recording, r.view))
 	if r.isLoad(m) {
 		from = r.view.Unbounded()
 	}

@@ -42,7 +42,7 @@ func (r Router) TypeOf(session string) handler.SessionType {
 		if t == nil || c.leaving.Load() {
 			continue
 		}
-		result.IsKnown = true
+		result.IsKnown, result.AuthorizesOpen = true, result.AuthorizesOpen || t.AuthorizeOpen
 		result.TTL = max(result.TTL, time.Duration(t.TTL))
 		if !versionsDiffer || t.StateVersion == version {
 			result.OnCreate = result.OnCreate || t.OnCreate

@@ -12,6 +12,7 @@ import (
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/store/state"
+	"github.com/baton-cluster/baton/worker/handler"
 )
 
 // Hooks runs the application's authorization hooks on the session's state in the local replica. The methods return the
@@ -22,12 +23,20 @@ type Hooks interface {
 	// AuthorizeOpen decides whether a user may open a session that does not exist. It returns the TTL of the new
 	// session, or 0 to refuse.
 	AuthorizeOpen(ctx context.Context, session string, user User) (time.Duration, error)
+	// AuthorizesOpen reports whether the session's type has the hook AuthorizeOpen.
+	AuthorizesOpen(session string) bool
+	// Deploy returns a number that changes whenever the code of the hooks may have changed.
+	Deploy() uint64
+	// Holds reports whether the basis of an answer holds in the local replica.
+	Holds(session string, b handler.Basis) bool
 }
 
 // User is the name and the claims from a client's verified credentials.
 type User struct {
 	Name   string
 	Claims string // a JSON object, or empty
+	// Account is whose turns at an app the run of a hook takes. It is zero if the user has not caused the run.
+	Account wire.CallerKey
 }
 
 // Answer is the result of Hooks.Authorize. Login has the user's permission. FirstEpoch and Change identify the session
@@ -35,7 +44,9 @@ type User struct {
 type Answer struct {
 	Login      *wire.Login
 	FirstEpoch uint64
-	Change     uint64 // the log position of the session's last change
+	Change     uint64 // the log position of the session's last change, or 0 if the state may not be committed
+	Basis      handler.Basis
+	Deploy     uint64 // the result of Hooks.Deploy before the run
 }
 
 // Router is the subset of locate.Router that a Service uses.
@@ -62,16 +73,19 @@ type Config struct {
 	Hooks  Hooks
 	Peers  Peers
 	// Open opens a session. It also succeeds if a session with that id exists already.
-	Open  func(context.Context, *wire.OpenSession) error
-	Clock env.Clock
+	Open func(context.Context, *wire.OpenSession) error
+	// NoteTrouble is told of a user's request that has got no answer from the hook.
+	NoteTrouble func(session, user string)
+	Clock       env.Clock
 }
 
 // Service decides which sessions a logged-in user may access. It does so for the clients of this node, and answers the
 // requests of other nodes about the sessions of its cell. It is safe for concurrent use.
 type Service struct {
-	cfg     Config
-	turns   turns
-	answers answers
+	cfg      Config
+	turns    turns
+	answers  answers
+	standing standingAnswers
 }
 
 // New returns a Service.
@@ -138,6 +152,22 @@ func (s *Service) Admit(ctx context.Context, r Request) (*wire.Location, error) 
 	return resp.GetLocation(), nil
 }
 
+// CheckOpener fails with PERMISSION_DENIED if the type of a session has the hook AuthorizeOpen, and that refuses the user of the
+// grant g. It also returns the errors of Hooks.
+func (s *Service) CheckOpener(ctx context.Context, session string, g *wire.Grant) error {
+	if !s.cfg.Hooks.AuthorizesOpen(session) {
+		return nil
+	}
+	if err := s.answers.charge(s.cfg.Clock.Now(), g.GetIdentity(), 0); err != nil {
+		return err
+	}
+	ttl, err := s.cfg.Hooks.AuthorizeOpen(ctx, session, User{g.GetIdentity(), string(g.GetClaims()), wire.UserKey(g.GetIdentity())})
+	if err == nil && ttl == 0 {
+		return wire.Errorf(wire.Code_PERMISSION_DENIED, "the authorizeOpen of the type does not let %q open %q", g.GetIdentity(), session)
+	}
+	return err
+}
+
 // errClaimsDropped is the error for a client that must be authorized again, but whose grant is from its pass. The client
 // must attach again, which brings the claims.
 var errClaimsDropped = wire.Errorf(wire.Code_RETRY, "the user's access may have changed: attach again")
@@ -167,17 +197,8 @@ func (r Request) checkAnswer(resp *wire.LoginResp, wantedOpen bool) error {
 			"session %q has ended, and another was opened with its id: use a new handle for that one",
 			r.Session,
 		)
-	case permission == wire.Permission_PERMISSION_UNSPECIFIED:
-		return wire.Errorf(wire.Code_PERMISSION_DENIED, "the authorize of session %q does not admit %q", r.Session, user)
-	case permission < r.Needs:
-		return wire.Errorf(
-			wire.Code_PERMISSION_DENIED,
-			"this request needs the permission %s, but the authorize of session %q gives %q only %s",
-			r.Needs.Label(),
-			r.Session,
-			user,
-			permission.Label(),
-		)
+	case permission == wire.Permission_PERMISSION_UNSPECIFIED, permission < r.Needs:
+		return ErrLacksPermission(r.Session, user, permission, r.Needs)
 	}
 	return nil
 }

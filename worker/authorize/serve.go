@@ -16,6 +16,18 @@ import (
 // Serve decides what a user may do in a session of this cell, from a cached result or by running the authorization
 // hook. If the session belongs to another cell, the response has a location with the code OTHER_CELL.
 func (s *Service) Serve(ctx context.Context, req *wire.LoginReq) (*wire.LoginResp, error) {
+	serve := s.serveAdmission
+	if req.GetRecheck() {
+		serve = s.serveRecheck
+	}
+	resp, err := serve(ctx, req)
+	if err != nil && !IsRefusal(err) && err != handler.ErrNoAuthorizer && !req.GetForwarded() {
+		s.cfg.NoteTrouble(req.GetSession(), req.GetUser())
+	}
+	return resp, err
+}
+
+func (s *Service) serveAdmission(ctx context.Context, req *wire.LoginReq) (*wire.LoginResp, error) {
 	// A cached answer is checked only against the local replica. That is not enough if the session may have ended, or
 	// may have been opened, just now.
 	mayLag := !req.GetOpen() && !req.GetCurrent()
@@ -37,6 +49,11 @@ func (s *Service) Serve(ctx context.Context, req *wire.LoginReq) (*wire.LoginRes
 	if resp := s.recall(req); resp != nil { // perhaps another stream of the same page has asked meanwhile
 		return resp, nil
 	}
+	return s.answer(ctx, req)
+}
+
+// answer asks the hook at this node, or else at a node that has the session's app.
+func (s *Service) answer(ctx context.Context, req *wire.LoginReq) (*wire.LoginResp, error) {
 	resp, err := s.answerHere(ctx, req)
 	if err == handler.ErrUpgraded && s.cfg.Router.CatchUp(ctx) == nil {
 		resp, err = s.answerHere(ctx, req)
@@ -80,14 +97,15 @@ func (s *Service) answerHere(ctx context.Context, req *wire.LoginReq) (*wire.Log
 	if !loc.GetFound() && (!req.GetOpen() || loc.GetGone() == wire.Code_OTHER_CELL) {
 		return resp, nil
 	}
-	if a := s.answers.get(now, key); loc.GetFound() && a.FirstEpoch == loc.GetFirstEpoch() && a.Change == sum.Change {
+	a := s.answers.get(now, key)
+	if loc.GetFound() && a.FirstEpoch == loc.GetFirstEpoch() && a.Change == sum.Change && a.Deploy == s.cfg.Hooks.Deploy() {
 		resp.Login = a.Login
 		return resp, nil
 	}
 	if err := s.answers.charge(now, key.user, sum.Bytes-sum.ItemBytes); err != nil {
 		return nil, err
 	}
-	user := User{req.GetUser(), string(req.GetClaims())}
+	user := User{req.GetUser(), string(req.GetClaims()), wire.UserKey(req.GetUser())}
 	if !loc.GetFound() {
 		ttl, err := s.cfg.Hooks.AuthorizeOpen(ctx, key.session, user)
 		resp.TtlUs = uint64(ttl / time.Microsecond)
@@ -101,6 +119,10 @@ func (s *Service) answerHere(ctx context.Context, req *wire.LoginReq) (*wire.Log
 		return nil, wire.Errorf(wire.Code_RETRY, "the session was opened again in the meantime: retry")
 	}
 	s.answers.put(now, key, a)
+	s.standing.put(now, standingKey{key, a.Login.GetPermission()}, a)
+	if req.GetRecheck() {
+		s.standing.put(now, standingKey{key, req.GetNeeds()}, a)
+	}
 	resp.Login = a.Login
 	return resp, nil
 }

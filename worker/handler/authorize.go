@@ -24,6 +24,11 @@ type Authorizer interface {
 type SessionInfo struct {
 	Opener       string
 	StateVersion uint32
+	// Reads must get all that the hook reads of the session.
+	Reads *Reads
+	// IsOwners is set if the session's owner asks, which cannot wait for the session. If the session must be upgraded first,
+	// Authorize then fails with ErrNeedsUpgrade.
+	IsOwners bool
 }
 
 // ErrNoAuthorizer is the error of an Authorizer that has no hook for a session.

@@ -3,8 +3,9 @@ package handler
 import (
 	"crypto/sha256"
 	"encoding/binary"
-	"encoding/hex"
 	"math/rand/v2"
+
+	"github.com/baton-cluster/baton/internal/wire"
 )
 
 // Fence names one request for other systems. (Session, Epoch) is a fencing token, which rises with every
@@ -35,10 +36,7 @@ type Fence struct {
 
 // IdempotencyKey returns a hash of Session, Client and Seq as 32 hexadecimal digits. The key is the same in every run
 // of a handler for one request, so other systems can use it to detect repeats.
-func (f Fence) IdempotencyKey() string {
-	sum := sha256.Sum256(append(binary.BigEndian.AppendUint64(nil, f.Seq), f.Session+"\x00"+f.Client...))
-	return hex.EncodeToString(sum[:16])
-}
+func (f Fence) IdempotencyKey() string { return wire.IdempotencyKey(f.Session, f.Client, f.Seq) }
 
 // NewCause returns a random number, never 0, that identifies a new reason for running a handler, such as a newly set
 // alarm. The handler's idempotency key derives from the number. So the number must be committed before any handler gets

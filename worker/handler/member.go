@@ -46,6 +46,7 @@ func (tx *Tx) CallerHasJoined() bool {
 // Members returns the session's members, sorted by ID. If the application has a join or leave hook, they are those
 // whose join hook has succeeded and whose leave hook has not run. Otherwise they are the attached members.
 func (v *View) Members() (members []Member) {
+	v.recorded.add(recordedRead{kind: readOfMembers})
 	base, change, tracks := v.state, (*wire.MemberChange)(nil), v.guard.TracksMembers(v.Session())
 	if tx := v.tx; tx != nil {
 		tx.mu.Lock()

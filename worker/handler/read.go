@@ -48,7 +48,7 @@ func (b *readBudget) readPage(l *wire.Collection, from state.Ordered, r *wire.Re
 // A read of the session's keys returns all selected keys at once, because together they have at most wire.StateBytesMax
 // bytes.
 func (v *View) Read(r *wire.Read) (*wire.Page, error) {
-	if v.tx != nil {
+	if v.tx != nil && v.hook == nil {
 		return v.read(r, &v.tx.reads)
 	}
 	return v.read(r, &v.reads)
@@ -65,6 +65,9 @@ func (u unboundedReader) Read(r *wire.Read) (*wire.Page, error) {
 
 func (v *View) read(r *wire.Read, budget *readBudget) (page *wire.Page, err error) {
 	id := CollectionID{r.GetCollection(), r.GetList()}
+	if id.Name != "" || r.GetKey() == "" && r.GetLimit() == 0 { // Get and Scan record the reads of keys
+		v.recorded.addRows(r)
+	}
 	switch {
 	case r.GetKey() == "" && r.GetLimit() == 0:
 		return v.describeCollections(id)

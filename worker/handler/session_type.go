@@ -18,6 +18,8 @@ type SessionType struct {
 	// TTL is 0 if the type leaves the TTL to the session's opener.
 	TTL      time.Duration
 	OnCreate bool
+	// AuthorizesOpen is set if the type has a hook that decides who may open its sessions.
+	AuthorizesOpen bool
 }
 
 // TTLUS returns the TTL in microseconds.

@@ -78,3 +78,13 @@ type Caller interface {
 	// ConfirmMethod records that an app has the request's handler, and the name under which metrics count the request.
 	ConfirmMethod(name string)
 }
+
+// ContextCaller is the Caller of code that runs outside a session's actor. It only supplies a context.
+type ContextCaller struct{ Ctx context.Context }
+
+// Context implements Caller, as the following methods do.
+func (c ContextCaller) Context() context.Context   { return c.Ctx }
+func (ContextCaller) Interrupted() <-chan struct{} { return nil }
+func (ContextCaller) Protect(bool) error           { return nil }
+func (ContextCaller) Traceparent() string          { return "" }
+func (ContextCaller) ConfirmMethod(string)         {}

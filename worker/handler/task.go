@@ -80,7 +80,7 @@ type TaskAttempt struct {
 // Fence returns the fencing token and the idempotency key that the attempt passes to other systems. All attempts of a
 // task have the same idempotency key.
 func (a *TaskAttempt) Fence() Fence {
-	return Fence{Session: a.Session, Epoch: a.Epoch, Client: "task " + a.Ref.GetTask().Label(), Seq: a.Cause, Identity: a.Identity}
+	return Fence{Session: a.Session, Epoch: a.Epoch, Client: wire.ClientOfTask(a.Ref.GetTask()), Seq: a.Cause, Identity: a.Identity}
 }
 
 // TaskProgress is the committed state of a task whose result handler has not run yet.
@@ -136,6 +136,7 @@ func (tx *Tx) CancelTask(name, key string) bool {
 
 // Task returns the progress of a task, and whether the session has it.
 func (v *View) Task(name, key string) (TaskProgress, bool) {
+	v.recorded.add(recordedRead{kind: readOfTask, collection: name, key: key})
 	a := v.timer(wire.TaskTimer(name, key))
 	state := a.GetState()
 	return TaskProgress{
@@ -150,6 +151,7 @@ type TaskID struct{ Name, Key string }
 
 // Tasks returns the session's tasks, in no order.
 func (v *View) Tasks() (ids []TaskID) {
+	v.recorded.add(recordedRead{kind: readOfTaskList})
 	var timers iter.Seq[*wire.Timer]
 	if v.tx != nil {
 		timers = slices.Values(v.tx.allTimers())

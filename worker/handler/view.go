@@ -17,6 +17,9 @@ type View struct {
 	label uint64
 	req   Request
 	reads readBudget
+	// hook is the context of a view from ForHook. recorded is set for a view from Recording.
+	hook     context.Context
+	recorded *Reads
 
 	// IsShared is set by Application.Query if no code that has made the reply was told who calls. The worker may then
 	// give the reply to other callers with the same permission.
@@ -45,6 +48,14 @@ func (v *View) MayCallInternal() bool { return v.req.Permission == wire.Permissi
 // Permission returns Request.Permission.
 func (v *View) Permission() wire.Permission { return v.req.Permission }
 
+// SetPermission replaces Request.Permission, before the handler runs.
+func (v *View) SetPermission(p wire.Permission) {
+	v.req.Permission = p
+	if v.tx != nil {
+		v.tx.req.Permission = p
+	}
+}
+
 // Claims returns Request.Claims.
 func (v *View) Claims() []byte { return v.req.Claims }
 
@@ -64,7 +75,10 @@ func (v *View) Fence() Fence { return v.req.Fence }
 // Context ends when the caller gives up or is disconnected, when its deadline
 // passes, when this node stops, and when the handler has returned.
 func (v *View) Context() context.Context {
-	if v.tx != nil {
+	switch {
+	case v.hook != nil:
+		return v.hook
+	case v.tx != nil:
 		return v.tx.Context()
 	}
 	return v.req.Caller.Context()
@@ -72,6 +86,7 @@ func (v *View) Context() context.Context {
 
 // Get returns a copy of the value at key, and whether there is one.
 func (v *View) Get(key string) ([]byte, bool) {
+	v.recorded.AddKey(key)
 	if v.tx != nil {
 		return v.tx.Get(key)
 	}
@@ -82,6 +97,7 @@ func (v *View) Get(key string) ([]byte, bool) {
 // Scan yields, in order, the keys that begin with prefix and are greater than the key in after, with copies of their
 // values.
 func (v *View) Scan(prefix, after string) iter.Seq2[string, []byte] {
+	v.recorded.AddScan(prefix, after)
 	if v.tx != nil {
 		return v.tx.Scan(prefix, after)
 	}

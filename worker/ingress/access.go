@@ -13,8 +13,8 @@ import (
 	"github.com/baton-cluster/baton/worker/handler"
 )
 
-// loginTime bounds the admission of a user who has no session secret, with the run of the authorization hook.
-const loginTime = 5 * time.Second
+// LoginTime bounds the admission of a user who has no session secret, with the run of the authorization hook.
+const LoginTime = 5 * time.Second
 
 // ErrExpelled ends the streams of a user whose access a handler has revoked. It is retryable: the client attaches
 // again, and the application's authorization then decides anew.
@@ -144,7 +144,7 @@ func (s *Server) locateByLogin(ctx context.Context, f *wire.AttachReq) (*wire.Lo
 			r.Opener = f.GetInstance()
 		}
 	}
-	ctx, cancel := context.WithTimeout(s.ctx, loginTime)
+	ctx, cancel := context.WithTimeout(s.ctx, LoginTime)
 	defer cancel()
 	loc, err := s.cfg.Authorizer.Admit(ctx, r)
 	if wire.CodeOf(err).EndsSession() {

@@ -46,6 +46,10 @@ func (s *Server) handleOpen(link Link, f *wire.OpenReq, who Admission) (client C
 	if s.refuseIfUnavailable(link) {
 		return
 	}
+	if err := s.checkOpener(s.ctx, f.GetSession(), &who); err != nil {
+		endWithError(link, err)
+		return
+	}
 	nonce := f.GetNonce()
 	if who.Nonce != nil {
 		nonce = who.Nonce
@@ -104,6 +108,15 @@ func (s *Server) handleOpen(link Link, f *wire.OpenReq, who Admission) (client C
 	}
 	endWithError(link, openError(code))
 	return
+}
+
+// checkOpener asks the type of a session whether a user may open it with a secret of her own. It does not ask about a back end, an
+// anonymous client, or the holder of an open token. who may be nil.
+func (s *Server) checkOpener(ctx context.Context, session string, who *Admission) error {
+	if who == nil || who.Nonce != nil || who.Grant.GetIdentity() == "" {
+		return nil
+	}
+	return s.cfg.Authorizer.CheckOpener(ctx, session, who.Grant)
 }
 
 // ttlOrDefault returns the TTL of a new session in microseconds.
@@ -178,6 +191,9 @@ func (s *Server) Open(ctx context.Context, f *wire.OpenReq, identity string, cli
 	}
 	if s.cfg.Incarnation() == 0 {
 		return wire.Errorf(wire.Code_UNAVAILABLE, "this node is not registered at present")
+	}
+	if err := s.checkOpener(ctx, f.GetSession(), client); err != nil {
+		return err
 	}
 	open := &wire.OpenSession{
 		Session: f.GetSession(), Nonce: f.GetNonce(), SecretHash: wire.HashSecret(f.GetSecret()), TtlUs: ttlOrDefault(f),

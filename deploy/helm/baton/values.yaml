@@ -50,6 +50,9 @@ web:
     port: 7400
     annotations: {}
 
+# Whether the Redis port, and the web port without tlsSecret, may serve other pods without TLS.
+allowPlaintext: false
+
 # The Redis port, 6379, for agents beside your applications, and through the Service RELEASE-redis.
 redis:
   enabled: false
@@ -68,7 +71,7 @@ backup:
   to: "" # s3://BUCKET/PREFIX, or a directory in extraVolumeMounts that all pods share
   interval: "" # between two uploads of the log; 10s by default
   retain: "" # how long each moment can be restored, such as 30d, or forever; 7d by default
-  encryptTo: [] # public keys from `baton snapshot keygen`; they also encrypt `baton snapshot save`
+  encryptTo: [] # public keys from `baton snapshot keygen`; [none] for none. `to` needs it
   endpoint: "" # the URL of a store other than Amazon S3
   credentialsSecret: "" # a Secret with AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY; or use serviceAccountName
 

@@ -1,5 +1,5 @@
 // Runs the hooks `authorize` and `authorizeOpen`, which decide whether a user may use or create a session.
-import { toState } from './cache.js'
+import type { State } from './cache.js'
 import type { Cancellation } from './cancellation.js'
 import { parseExactly } from './client/integers.js'
 import { addCollections } from './collections.js'
@@ -15,11 +15,12 @@ export function isAuthorization(run: RunMessage): boolean {
 
 /**
  * Runs `authorize` or `authorizeOpen`, and resolves to the reply for the node. Resolves to undefined if the hook has
- * read `state` but `run` does not include the state. The node then sends the run again, with the state.
+ * read `state` but `stored` is missing. The node then sends the run again, with the state.
  */
 export async function runAuthorization(
   type: SessionType,
   run: RunMessage,
+  stored: State | undefined,
   cancellation: Cancellation,
   fetch: Fetch,
 ): Promise<object | undefined> {
@@ -34,12 +35,13 @@ export async function runAuthorization(
   let state: object | undefined,
     lacksState = false
   const reads = new Edits(fetch),
+    draft = stored && new Draft(stored),
     request = {
       ...applicant,
       opener: run.opener ?? '',
       get state() {
-        if ((lacksState ||= !run.state)) throw new Error('authorize runs again with the state')
-        return (state ??= type.shape.createObject(new Draft(toState(run.state!))))
+        if ((lacksState ||= !draft)) throw new Error('authorize runs again with the state')
+        return (state ??= type.shape.createObject(draft!))
       },
     }
   addCollections(request, type.collections, {
@@ -50,7 +52,7 @@ export async function runAuthorization(
   })
   try {
     const permission = await type.authorization.authorize?.(request as AccessRequest<any, any>)
-    return lacksState ? undefined : permissionReply(permission)
+    return lacksState ? undefined : { ...permissionReply(permission), fields: draft?.usedKeys() }
   } catch (thrown) {
     if (!lacksState) throw thrown
   } finally {

@@ -88,13 +88,11 @@ export class Dispatcher {
 
   #startRun(run: RunMessage): void {
     const { cache } = this.runtime
-    // `authorize` and `authorizeOpen` bypass the state cache, so that a user who has no access cannot evict a cached
-    // state.
-    let state = isAuthorization(run) ? noState : cache.get(run.session, run.version)
-    if (run.state && !isAuthorization(run)) {
-      state = toState(run.state)
-      cache.set(run.session, run.version, state)
-    }
+    const state = run.state
+      ? toState(run.state)
+      : (cache.get(run.session, run.version) ?? (isAuthorization(run) ? noState : undefined))
+    // A user who has no access must not evict a cached state.
+    if (run.state && !isAuthorization(run)) cache.set(run.session, run.version, state!)
     if (!state) return this.outbox.send(`{"type":"miss","id":${run.id}}`)
     const cancellation = new Cancellation()
     this.#active.set(run.id, cancellation)
@@ -163,7 +161,7 @@ export class Dispatcher {
       this.#fail(run, new Error(`this app does not have the type of the session ${run.session}`))
       return onEnd?.()
     }
-    if (isAuthorization(run)) return void this.#executeAuthorization(type, run, cancellation).then(onEnd)
+    if (isAuthorization(run)) return void this.#executeAuthorization(type, run, state, cancellation).then(onEnd)
     runHandler(
       type,
       run,
@@ -191,9 +189,20 @@ export class Dispatcher {
     return lease.memory
   }
 
-  #executeAuthorization(type: SessionType, run: RunMessage, cancellation: Cancellation): Promise<unknown> {
+  #executeAuthorization(
+    type: SessionType,
+    run: RunMessage,
+    state: State,
+    cancellation: Cancellation,
+  ): Promise<unknown> {
     const { id } = run
-    return runAuthorization(type, run, cancellation, this.#fetchFor(id, cancellation)).then(
+    return runAuthorization(
+      type,
+      run,
+      state === noState ? undefined : state,
+      cancellation,
+      this.#fetchFor(id, cancellation),
+    ).then(
       reply => this.#succeed(run, JSON.stringify(reply ? { type: 'result', id, reply } : { type: 'miss', id })),
       thrown => this.#fail(run, thrown),
     )

@@ -89,6 +89,11 @@ export class Draft {
     this.#used.set(field, { value, assigned: true })
   }
 
+  /** Returns the keys of the fields that were read or written. */
+  usedKeys(): string[] {
+    return [...this.#used.keys()].map(field => field.key)
+  }
+
   checkOpen(): void {
     if (this.#ended)
       throw runHasEnded(new Error('tx was used after its handler had returned: await the work, or move it to a task'))

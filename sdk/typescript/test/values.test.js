@@ -305,9 +305,14 @@ test('authorize gets a large integer claim exactly', async () => {
     authorize: ({ id, claims }) => id.startsWith(`doc:${claims.org}:`) && 'call',
   })
   const ask = session =>
-    runAuthorization(type, { kind: 'authorize', session, identity: 'ada', claims: '{"org":1234567890123456789}' }, {})
+    runAuthorization(
+      type,
+      { kind: 'authorize', session, identity: 'ada', claims: '{"org":1234567890123456789}' },
+      undefined,
+      {},
+    )
   assert.deepEqual(
     [await ask('doc:1234567890123456789:1'), await ask('doc:1234567890123456800:1')],
-    [{ permission: 'call' }, {}],
+    [{ permission: 'call', fields: undefined }, { fields: undefined }],
   )
 })

@@ -100,6 +100,11 @@ func (s *Service) Disconnect(ctx context.Context, req admin.DisconnectRequest) (
 	if req.Session != "" {
 		return s.revoke(ctx, req)
 	}
+	if req.IssuedUS != 0 {
+		revoke := &wire.Revoke{Identity: req.Identity, IssuedUs: req.IssuedUS, LifeUs: uint64(req.LifeUS), By: req.By}
+		_, err := s.apply(ctx, &wire.Command{Kind: &wire.Command_Revoke{Revoke: revoke}})
+		return admin.Disconnected{Revoked: err == nil}, err
+	}
 	// The logins end first, because a cookie could otherwise get credentials that are newer than the revocation.
 	site, ended, loginsErr := s.endLogins(ctx, req)
 	out, err := s.revoke(ctx, req)
@@ -226,6 +231,8 @@ func checkDisconnect(req admin.DisconnectRequest) error {
 		return wire.Errorf(wire.Code_BAD_REQUEST, "an identity has at most %d bytes of UTF-8", wire.IdentityBytesMax)
 	case req.LifeUS < 0:
 		return wire.Errorf(wire.Code_BAD_REQUEST, "the life of a revocation must not be negative")
+	case req.IssuedUS < 0, req.IssuedUS != 0 && (req.Session != "" || req.Site != ""):
+		return wire.Errorf(wire.Code_BAD_REQUEST, "a time of issue is positive, and only for a user in all sessions")
 	case req.Site != "" && req.Session != "":
 		return wire.Errorf(wire.Code_BAD_REQUEST, "a revocation in one session ends no logins: name either the session or the site")
 	case req.Site != "":

@@ -56,7 +56,8 @@ func (b backupPolicy) get(ctx context.Context, _ struct{}) (admin.BackupPolicy, 
 func describeBackupPolicy(p *wire.BackupPolicy) admin.BackupPolicy {
 	return admin.BackupPolicy{
 		Target: p.GetTarget(), Endpoint: p.GetEndpoint(), EncryptTo: nonNil(p.GetKeys()),
-		Region: p.GetRegion(), SSE: p.GetSse(), SSEKey: p.GetSseKey(),
+		AllowsPlaintext: p.GetMakers().GetNoKeys() != "",
+		Region:          p.GetRegion(), SSE: p.GetSse(), SSEKey: p.GetSseKey(),
 		IntervalUS: int64(p.GetIntervalUs()), RetainUS: int64(p.GetRetainUs()), By: p.GetBy(), Paused: describeBackupPause(p),
 	}
 }
@@ -117,6 +118,15 @@ func (b backupPolicy) prepare(ctx context.Context, old *wire.BackupPolicy, chang
 	}
 	if change.RetainUS != nil {
 		next.RetainUs = uint64(*change.RetainUS)
+	}
+	isStrict := false
+	b.cfg.State.View(func(st *state.Reader) { isStrict = st.IsFinal(7) })
+	isUndecided := len(next.Keys) == 0 && change.EncryptTo == nil && old.GetMakers().GetNoKeys() == "" && next.Pause == nil
+	if isStrict && isUndecided && next.Target != "" && next.Target != old.GetTarget() {
+		return nil, wire.Errorf(
+			wire.Code_BAD_REQUEST,
+			"backups need a key: add backup-encrypt-to=KEY from `baton snapshot keygen`, or backup-encrypt-to=none to store them unencrypted",
+		)
 	}
 	if err := next.Check(); err != nil {
 		return nil, err

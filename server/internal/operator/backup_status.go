@@ -74,6 +74,7 @@ func addBackupStatus(sum, cell admin.BackupStatus) admin.BackupStatus {
 	sum.Failures += cell.Failures
 	sum.Gaps += cell.Gaps
 	sum.Chains = slices.Concat(sum.Chains, cell.Chains)
+	sum.Former = slices.Concat(sum.Former, cell.Former)
 	sum.Copies = slices.Concat(sum.Copies, cell.Copies)
 	sum.Unreachable = slices.Concat(sum.Unreachable, cell.Unreachable)
 	return sum

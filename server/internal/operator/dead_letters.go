@@ -30,9 +30,13 @@ func (o *Operator) listDeadLetters(ctx context.Context, f admin.DeadLetterFilter
 			if len(page) == admin.DeadLettersPage {
 				break
 			}
+			user := ""
+			if m.Caller().Kind == wire.CallerUser {
+				user = m.Caller().Name
+			}
 			page = append(page, admin.DeadLetter{
 				ID: fmt.Sprintf("%016x", m.GetCause()), From: m.GetFrom(), To: m.GetTo(), Method: m.GetMethod(),
-				Code: m.GetFailure().Label(), Bytes: len(m.GetPayload()),
+				Code: m.GetFailure().Label(), Bytes: len(m.GetPayload()), User: user, IdempotencyKey: m.GetTaskKey(),
 			})
 		}
 	})

@@ -133,6 +133,8 @@ type Config struct {
 	Roster    *roster.Roster
 	// UpgradeRules must find no problem before an upgrade is finalized. It may be empty.
 	UpgradeRules upgradecheck.Rules
+	// Archiver is called only while the node serves.
+	Archiver func() FormerBackups
 	// Cells and CellStats connect this node to the other cells.
 	Cells     *cells.Client
 	CellStats func() cells.Stats

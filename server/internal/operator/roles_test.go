@@ -15,7 +15,7 @@ import (
 // A method that is added to the list must change nothing, and return no value or secret.
 func TestEveryMethodDeclaresItsAccess(t *testing.T) {
 	readOnly := strings.Fields(
-		`backup/policy cells clients connections dead-letters failovers jobs join-tokens keys limits logins logins/count migrations operators
+		`backup/former backup/policy cells clients connections dead-letters failovers jobs join-tokens keys limits logins logins/count migrations operators
 		ownership-intervals report revocations sessions sessions/explain sessions/show sessions/unowned status tokens top users verify`,
 	)
 	var cfg Config

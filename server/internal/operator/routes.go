@@ -39,6 +39,7 @@ func (o *Operator) addRoutes() {
 	o.addLocalRoute(methodOf(admin.MethodBackup), o.serveBackup)
 	addRoute(o, admin.MethodBackupPolicy, backupPolicy{&o.cfg}.get)
 	addClusterRoute(o, admin.MethodRequestBase, backupPolicy{&o.cfg}.requestBase, requireCell(o, admin.MethodRequestBase))
+	o.addFormerBackupRoutes()
 	addClusterRoute(o, admin.MethodResumeBackup, whenServing(o, backupPolicy{&o.cfg}.resume), requireCell(o, admin.MethodResumeBackup))
 	addFirstCellRoute(o, admin.MethodSetBackupPolicy, whenServing(o, backupPolicy{&o.cfg}.set))
 

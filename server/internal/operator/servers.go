@@ -84,7 +84,10 @@ func (o *Operator) removeServer(ctx context.Context, req admin.RemoveRequest) (a
 	if err != nil || res[0].GetCode() != wire.Code_OK {
 		o.cfg.Log.Info("a removed server's worker stays in the table until it owns nothing", "id", id, "err", err, "results", res)
 	}
-	return change, nil
+	if req.Leaving { // the node still needs its certificate, and then calls retire itself
+		return change, nil
+	}
+	return change, o.retire(ctx, id, change.Node)
 }
 
 // fenceTimeout bounds an operator's fence. It exceeds the longest lease plus the longest wait
@@ -143,7 +146,21 @@ func (o *Operator) makeNodeLeave(ctx context.Context, req admin.NodeRef) (admin.
 	if err := o.cfg.Local.Leave(ctx); err != nil {
 		return admin.ServerChange{}, err
 	}
-	return admin.ServerChange{Node: o.cfg.Name}, nil
+	return admin.ServerChange{Node: o.cfg.Name}, o.retire(ctx, o.cfg.ID, o.cfg.Name)
+}
+
+// retire revokes the certificates of a node that an operator has taken out.
+func (o *Operator) retire(ctx context.Context, id, name string) error {
+	if err := o.cfg.Trust.Retire(context.WithoutCancel(ctx), id); err != nil {
+		return wire.Errorf(
+			wire.Code_CONDITION_FAILED,
+			"node %s is out, but its certificates are still valid: run `baton lock-out %s` (%v)",
+			name,
+			name,
+			err,
+		)
+	}
+	return nil
 }
 
 // unregisteredNodes returns the status of the servers that have not registered a worker.

@@ -53,6 +53,9 @@ type LocalStatus struct {
 	KeysProblem       string   `json:"keys_problem,omitempty"`
 	RedisRefusals     []string `json:"redis_refusals,omitempty"`
 	Stopping          bool     `json:"stopping,omitempty"`
+	// PlainPorts and StrayAudience are those of admin.NodeStatus.
+	PlainPorts    []string `json:"plain_ports,omitempty"`
+	StrayAudience string   `json:"stray_audience,omitempty"`
 	// LacksNewKeys is set if the setting auth has changed, and the node has no key of the new issuer.
 	LacksNewKeys bool `json:"lacks_new_keys,omitempty"`
 	// FailedUpgrades has examples of the sessions whose upgrade to a newer state version fails.
@@ -141,7 +144,7 @@ func (o *Operator) Status(ctx context.Context) admin.Status {
 			ns.Reachable, ns.AppliedIndex, ns.FsyncP99US, ns.LogWrites, ns.Batch = asked, l.Applied, l.FsyncP99, l.Writes, l.Batch
 			ns.LeaseLeftUS, ns.Apps, ns.SetAside, ns.Storage = l.LeaseUS, l.Apps, l.SetAside, l.Storage
 			ns.DifferingSettings, ns.IgnoresAuth = l.DifferingSettings, l.IgnoresAuth
-			ns.Stopping = l.Stopping
+			ns.Stopping, ns.PlainPorts, ns.StrayAudience = l.Stopping, l.PlainPorts, l.StrayAudience
 			ns.KeysProblem = l.KeysProblem
 			ns.RedisRefusals = l.RedisRefusals
 			ns.TaskQueue = l.TaskQueue

@@ -44,6 +44,7 @@ func (r *Registry) Authenticate(ctx context.Context, cs tls.ConnectionState) (Ca
 	h := pki.HolderOf(cs.PeerCertificates[0])
 	// The authority is read before CheckPeer, so that it is outdated if a lock-out comes in between.
 	c := Caller{ID: h.ID, Name: h.Name, Role: publicpki.Role(h.Role), Node: r.cfg.Roster.Self, Authority: r.cfg.Identity.Authority()}
+	r.read() // so that CheckPeer knows who has left
 	if err := r.cfg.Identity.CheckPeer(cs); err != nil {
 		return c, err
 	}

@@ -113,6 +113,9 @@ func (r *Registry) putMachine(t *wire.Trust, m machine) {
 	}
 	node.Authority = m.Node.Authority
 	if m.Worker != "" {
+		if node.Revoked && !node.LockedOut && node.Worker != m.Worker { // it has founded a restored cluster
+			setRetired(t, node, false)
+		}
 		node.Worker = m.Worker
 	}
 	for _, h := range m.Held {

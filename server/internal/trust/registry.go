@@ -8,6 +8,7 @@ import (
 	"context"
 	"log/slog"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -51,11 +52,16 @@ type Registry struct {
 	cfg       Config
 	updating  chan struct{} // a lock; it keeps a stream of other updates from starving a lock-out
 	unapplied unappliedCredentials
+	last      atomic.Pointer[wire.Trust] // the latest result of read
 }
 
 // New returns a Registry. It starts no goroutine.
 func New(cfg Config) *Registry {
-	return &Registry{cfg: cfg, updating: make(chan struct{}, 1), unapplied: unappliedCredentials{scan: cfg.ScanUnapplied}}
+	r := &Registry{cfg: cfg, updating: make(chan struct{}, 1), unapplied: unappliedCredentials{scan: cfg.ScanUnapplied}}
+	if cfg.Identity != nil {
+		cfg.Identity.RefuseNodes(r.isRetired)
+	}
+	return r
 }
 
 // Calls between nodes.
@@ -69,6 +75,7 @@ var (
 // RegisterPeerCalls adds the handlers for the registries of other nodes to s.
 func (r *Registry) RegisterPeerCalls(s *peer.Services) {
 	callRecordMachine.Register(s, r.commitMachine)
+	callRetire.Register(s, r.commitRetirement)
 	callIsRevoked.Register(s, r.serveIsRevoked)
 	callCheckInstall.Register(s, func(context.Context, struct{}) (problem string, _ error) {
 		if err := r.cfg.Identity.CheckInstall(); err != nil {
@@ -92,6 +99,7 @@ func (r *Registry) RegisterPeerCalls(s *peer.Services) {
 // read returns this node's copy, which may be nil. The caller must not modify it.
 func (r *Registry) read() (t *wire.Trust) {
 	r.cfg.View(func(st *state.Reader) { t = st.Trust() })
+	r.last.Store(t)
 	return t
 }
 

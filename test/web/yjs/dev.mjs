@@ -90,7 +90,7 @@ class Dev {
 
   /** Starts the continuous backup, and resolves when it has a base. */
   async backUpContinuously() {
-    this.operate('settings', 'set', `backup-to=${join(this.#dir, 'archive')}`)
+    this.operate('settings', 'set', 'backup-encrypt-to=none', `backup-to=${join(this.#dir, 'archive')}`)
     await until('a base is written', () => !JSON.parse(this.operate('status', '--json')).backup.awaits_base)
   }
 

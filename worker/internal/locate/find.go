@@ -176,6 +176,9 @@ func (r *Router) assignByLeader(ctx context.Context, session string, loc *wire.L
 		return loc, nil
 	}
 	assigned, err := r.cfg.Assign(ctx, session)
+	if err != nil && r.cfg.NoteTrouble != nil {
+		r.cfg.NoteTrouble(session)
+	}
 	if wire.CodeOf(err) == wire.Code_STATE_TOO_NEW {
 		return nil, err
 	}

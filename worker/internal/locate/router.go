@@ -57,10 +57,12 @@ type Config struct {
 	Alive func(id string) (alive, known bool)
 	// ApplyType, if set, adds to an Open what the type of its session decides, such as the TTL.
 	ApplyType func(*wire.OpenSession) error
-	Leader    Leader
-	Cells     Cells
-	Clock     env.Clock
-	Rand      io.Reader
+	// NoteTrouble, if set, is told of a session that is wanted, but for which no owner was found.
+	NoteTrouble func(session string)
+	Leader      Leader
+	Cells       Cells
+	Clock       env.Clock
+	Rand        io.Reader
 	// Spawn runs a function on a new goroutine. The worker waits for these goroutines when it stops.
 	Spawn func(func())
 }

@@ -1,3 +1,7 @@
+{{- $hasPlainWeb := and .Values.web.enabled (not .Values.web.tlsSecret) (not (index .Values.settings "trusted-proxies")) }}
+{{- if and (or $hasPlainWeb (include "baton.redisSecret" .)) (not .Values.allowPlaintext) }}
+{{- fail "the web port or the Redis port would have no TLS: set allowPlaintext=true if you trust the network between pods, or set web.tlsSecret" }}
+{{- end }}
 {{- if lt (int .Values.replicas) (int .Values.voters) }}
 {{- fail "replicas must be at least voters" }}
 {{- end }}
@@ -91,6 +95,9 @@ spec:
             - {{ printf "--set=%s=%v" $name $value | quote }}
             {{- end }}
             - --http=0.0.0.0:7402
+            {{- if .Values.allowPlaintext }}
+            - --allow-plaintext
+            {{- end }}
             {{- if .Values.web.enabled }}
             - --web
             {{- with .Values.web.origins }}

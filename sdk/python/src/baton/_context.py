@@ -695,11 +695,13 @@ def claims_of(message: Message) -> Mapping[str, Any]:
 class AccessRequest(Reader, Generic[S]):
     """A logged-in user who wants to use an existing session."""
 
-    __slots__ = ("_lacks_state",)
+    __slots__ = ("_cached", "_fields", "_lacks_state")
 
-    def __init__(self, definition: Definition, message: Message, exchange: Exchange) -> None:
+    def __init__(self, definition: Definition, message: Message, exchange: Exchange, cached: State) -> None:
         super().__init__(definition, message, exchange)
-        self._lacks_state = False
+        self._cached, self._lacks_state = cached, False
+        #: The fields of the state that the hook has read. Is None until it has got the state.
+        self._fields: set[str] | None = None
 
     @property
     def user(self) -> str:
@@ -719,10 +721,11 @@ class AccessRequest(Reader, Generic[S]):
     @property
     def state(self) -> S:
         """A copy of the state, with all acknowledged calls."""
-        if "state" not in self._message:
+        if "state" not in self._message and not self._cached:
             self._lacks_state = True
             raise StateNeeded
-        state: S = self._definition.shape.read(to_state(self._message["state"]))
+        self._fields = self._fields if self._fields is not None else set()
+        state: S = self._definition.shape.watch(self._cached or to_state(self._message["state"]), self._fields)
         return state
 
 

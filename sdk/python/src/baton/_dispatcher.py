@@ -68,7 +68,7 @@ class Dispatcher:
     def _start_run(self, run: Message) -> None:
         exchange, cache = Exchange(run["id"], self._send), self._runtime.cache
         if run["kind"] in AUTHORIZATION_KINDS:  # a refused user must not displace a cached state
-            return self._start(run, exchange, State())
+            return self._start(run, exchange, cache.get(run["session"], run["version"]) or State())
         if "state" in run:
             try:
                 state = to_state(run["state"])
@@ -116,7 +116,7 @@ class Dispatcher:
             if work["type"] == "task":
                 result = await run_attempt(definition, work, exchange)
             elif work["kind"] in AUTHORIZATION_KINDS:
-                result = await run_authorization(definition, work, exchange)
+                result = await run_authorization(definition, work, exchange, base)
             else:
                 result, state = await run_handler(definition, work, exchange, base)
             if len(result) + len("[]") > MESSAGE_BYTES_MAX:

@@ -171,17 +171,19 @@ def _decode_task_input(handler: Handler, input: Any) -> tuple[Any, ...]:
     return arguments
 
 
-async def run_authorization(definition: Definition, run: Message, exchange: Exchange) -> bytes:
-    """Returns the message result, or miss. The node sends the state only to a hook that has tried to read it."""
+async def run_authorization(definition: Definition, run: Message, exchange: Exchange, cached: State) -> bytes:
+    """Returns the message result, or miss. The node sends the state only to a hook that has found none in `cached`."""
     hook = definition.hooks[run["kind"]]
     if run["kind"] == "authorize_open":
         reply = _open_reply(definition, await hook(Applicant(run["session"], run["identity"], claims_of(run))))
     else:
-        request: AccessRequest[Any] = AccessRequest(definition, run, exchange)
+        request: AccessRequest[Any] = AccessRequest(definition, run, exchange, cached)
         try:
             permission = await hook(request)
             exchange.check_awaited()
             reply = _permission_reply(permission)
+            if request._fields is not None:
+                reply["fields"] = sorted(request._fields)
         except BaseException as raised:
             if not request._lacks_state or not all(
                 isinstance(leaf, (Exception, StateNeeded)) for leaf in leaves(raised)

@@ -8,6 +8,7 @@ import dataclasses
 import enum
 import functools
 import json
+import weakref
 from collections.abc import MutableMapping, MutableSequence, MutableSet
 from typing import Any, Generic, TypeVar
 
@@ -24,6 +25,11 @@ S = TypeVar("S")
 S_co = TypeVar("S_co", covariant=True)
 
 _SUBJECT = "state"
+
+#: Stands for all fields among those that a hook has read.
+ANY_FIELD = "*"
+#: Where the reads of each watched object are noted, by its id.
+_used_fields: dict[int, set[str]] = {}
 
 
 class Shape(Generic[S]):
@@ -61,6 +67,42 @@ class Shape(Generic[S]):
                 self.codec.check_steady(plain, _join(state))
             state.is_steady = True
         return value
+
+    def watch(self, state: State, used: set[str]) -> S:
+        """Is read, and adds to `used` the key of each field that is then read, or ANY_FIELD if that cannot be told."""
+        value = self.read(state)
+        if self._watched_class is None:
+            used.add(ANY_FIELD)
+        else:
+            _used_fields[id(value)] = used
+            weakref.finalize(value, _used_fields.pop, id(value))
+            object.__setattr__(value, "__class__", self._watched_class)
+        return value
+
+    @functools.cached_property
+    def _watched_class(self) -> type[S] | None:
+        """A subclass that notes the reads of its fields. There is none if a field may depend on others, or has an alias."""
+        default, names = self.load(State()), self.names
+        cls: Any = type(default)
+        if self.codec.schema.runs_code or self.encode(default).keys() != names:
+            return None
+
+        def get(value: Any, name: str) -> Any:
+            if name == "__class__":
+                return cls
+            if name in names or name.startswith("_") or not hasattr(cls, name):  # such as __dict__, or an extra field
+                _used_fields.get(id(value), set()).add(name if name in names else ANY_FIELD)
+            return cls.__getattribute__(value, name)
+
+        try:
+            watched: type[S] = type(cls)(
+                cls.__name__, (cls,), {"__getattribute__": get, "__slots__": (), "__module__": cls.__module__}
+            )
+            weakref.ref(default)
+            object.__setattr__(default, "__class__", watched)
+        except TypeError:
+            return None
+        return watched
 
     def encode(self, value: S) -> State:
         """Raises ValueError if the value would not come back."""

@@ -261,6 +261,8 @@ class Agent:
         """Stops the runs of all threads, so that `on_end` runs for each, and deletes the session."""
         for thread in tx.task_keys(_TASK):
             await self.stop(tx, thread=thread)
+        for thread in tx.task_keys(_TASK):  # or they would be listed as dead letters
+            tx.cancel_task(_TASK, key=thread)
         tx.destroy()
 
     async def status(self, view: View[Any], *, thread: str = DEFAULT_THREAD) -> Status:
