@@ -2,7 +2,6 @@ package archive
 
 import (
 	"fmt"
-	"os"
 	"path/filepath"
 	"sync/atomic"
 
@@ -10,16 +9,17 @@ import (
 
 	"github.com/baton-cluster/baton/fsm"
 	"github.com/baton-cluster/baton/fsm/database"
+	"github.com/baton-cluster/baton/internal/env/tempdir"
 )
 
 // WithScratch calls use with an empty state in a private directory of TMPDIR, and deletes that afterwards. The Reader that
 // use gets is r, but fails once the state cannot be written, which would otherwise grow in memory.
 func (r *Reader) WithScratch(use func(*Reader, *fsm.FSM) error) error {
-	dir, err := os.MkdirTemp("", "baton-replay-*")
+	dir, remove, err := tempdir.New("baton-replay-*")
 	if err != nil {
 		return errScratch(err)
 	}
-	defer os.RemoveAll(dir)
+	defer remove()
 	state := fsm.New(nil)
 	defer state.Close()
 	var failure atomic.Pointer[error]

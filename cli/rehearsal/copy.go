@@ -13,8 +13,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"net"
-	"os"
 	"path/filepath"
 	"slices"
 
@@ -22,6 +22,7 @@ import (
 
 	"github.com/baton-cluster/baton/handlers"
 	"github.com/baton-cluster/baton/internal/env"
+	"github.com/baton-cluster/baton/internal/env/tempdir"
 	"github.com/baton-cluster/baton/internal/pki"
 	"github.com/baton-cluster/baton/server"
 	"github.com/baton-cluster/baton/server/recovery"
@@ -32,8 +33,9 @@ const loopback = "127.0.0.1"
 // Copy is a cluster with one node for each cell. Call AddCell and restore each cell, then Start, and at last Close.
 type Copy struct {
 	// Dir is a private directory in TMPDIR, which holds all files.
-	Dir   string
-	cells []*cell
+	Dir    string
+	remove func() error
+	cells  []*cell
 }
 
 type cell struct {
@@ -45,8 +47,8 @@ type cell struct {
 
 // New creates the directory of a copy.
 func New() (*Copy, error) {
-	dir, err := os.MkdirTemp("", "baton-rehearsal-*")
-	return &Copy{Dir: dir}, err
+	dir, remove, err := tempdir.New("baton-rehearsal-*")
+	return &Copy{Dir: dir, remove: remove}, err
 }
 
 func (c *Copy) pki() string { return filepath.Join(c.Dir, "pki") }
@@ -75,7 +77,7 @@ func (c *Copy) AddCell(name, clusterID string) (recovery.NewCluster, error) {
 		Name:       node,
 		MgmtAddr:   port.tcp.Addr().String(),
 		By:         "a rehearsal",
-		NoBackups:  true,
+		IsCopy:     true,
 		Cell:       name,
 		ClusterID:  clusterID,
 	}
@@ -103,6 +105,7 @@ func (c *Copy) Start(ctx context.Context) error {
 				Join:         c.addrs(),
 				TargetVoters: 1,
 				Mux:          handlers.NewMux(),
+				Log:          slog.New(slog.DiscardHandler),
 				Authorize:    refuseClient,
 				Network:      closedNetwork{allowed: c.addrs()},
 			})
@@ -123,7 +126,7 @@ func (c *Copy) Close() error {
 			_ = cell.node.Close() // its files no longer matter
 		}
 	}
-	if err := os.RemoveAll(c.Dir); err != nil {
+	if err := c.remove(); err != nil {
 		return fmt.Errorf("the copy in %s was not deleted: %w", c.Dir, err)
 	}
 	return nil
