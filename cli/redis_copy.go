@@ -44,7 +44,7 @@ func newRedisCopyCmd(con *console, name, short string, isImport bool) *cobra.Com
 		Use:   name + " redis://[USER@]HOST[:PORT][/DB]",
 		Short: short,
 		Long: short + ".\nStop your application first. The command succeeds only if each matching key has arrived, with\n" +
-			"its remaining TTL. You can repeat a copy that was interrupted. The password of the Redis is in\n" +
+			"its remaining TTL. With --keep, it continues a copy that was interrupted. The password of the Redis is in\n" +
 			"REDIS_PASSWORD. For rediss://, SSL_CERT_FILE may name the authority of its certificate.",
 		Example: "  baton redis " + name + " redis://10.0.0.5:6379 --node 127.0.0.1:6379 --match 'sess:*'",
 		Args:    cobra.ExactArgs(1),
@@ -119,7 +119,7 @@ func (c *redisCopy) run(ctx context.Context, con *console, other redis.Remote, o
 			err,
 		)}
 	case err != nil && n.Copied > 0:
-		return localError{fmt.Errorf("%w; do not switch yet: remove the cause, and run the command again", err)}
+		return localError{fmt.Errorf("%w; do not switch yet: remove the cause, and run the command again with --keep", err)}
 	case err != nil:
 		return localError{err}
 	case c.shard:

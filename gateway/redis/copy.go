@@ -15,7 +15,8 @@ import (
 type OnConflict int
 
 const (
-	// FailOnConflict copies nothing if there are such keys.
+	// FailOnConflict copies nothing if there are such keys, or if the target has some of the source's keys and lacks others,
+	// which it may have deleted.
 	FailOnConflict OnConflict = iota
 	// KeepTarget leaves all keys of the target as they are.
 	KeepTarget
@@ -67,6 +68,7 @@ const (
 
 	problemOtherValue = "the target has another value"
 	problemSurplus    = "only the target has them"
+	problemMissing    = "the target lacks them and has others: they have ended there, or a copy was interrupted"
 	problemExpiry     = "the target has lost them, or has another expiry: stop the application, and check the target's maxmemory"
 	problemChanged    = "they changed in the source during the copy: stop the application first"
 )
@@ -80,11 +82,13 @@ type copier struct {
 	// seen has the source's keys as they were copied.
 	seen    map[string]fingerprint
 	surplus [][]byte // the keys that only the target has
+	// targetHasKeys is set if the target had one of the source's keys before the copy.
+	targetHasKeys bool
 }
 
 // CopyKeys copies the matching keys with their remaining TTLs. It succeeds only if there are some, all have arrived or
-// expired, and the source has not changed meanwhile. Each key is written atomically, so a copy that was interrupted can be
-// repeated. It keeps the names of all keys in memory.
+// expired, and the source has not changed meanwhile. Each key is written atomically, so KeepTarget continues a copy that was
+// interrupted. It keeps the names of all keys in memory.
 func CopyKeys(ctx context.Context, cfg CopyConfig) (Copied, error) {
 	c := &copier{CopyConfig: cfg, seen: map[string]fingerprint{}}
 	err := c.run(ctx)
@@ -95,6 +99,11 @@ func (c *copier) run(ctx context.Context) error {
 	if c.OnConflict != KeepTarget {
 		if err := c.forEachPage(ctx, c.To, c.comparePage); err != nil {
 			return err
+		}
+		if c.targetHasKeys {
+			if err := c.forEachPage(ctx, c.From, c.findMissing); err != nil {
+				return err
+			}
 		}
 		if len(c.result.Problems) > 0 {
 			return ErrConflict
@@ -181,6 +190,24 @@ func (c *copier) comparePage(source, target *copyLink, keys [][]byte) error {
 			}
 		case want.fingerprint().hash != have.fingerprint().hash:
 			c.addProblem(problemOtherValue, key)
+		default:
+			c.targetHasKeys = true
+		}
+	}
+	return nil
+}
+
+// findMissing reports those among some keys of the source that the target lacks.
+func (c *copier) findMissing(_, target *copyLink, keys [][]byte) error {
+	exists, err := target.exchange(commandForEach("EXISTS", keys))
+	if err != nil {
+		return err
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for i, key := range keys {
+		if string(exists[i].text) == "0" {
+			c.addProblem(problemMissing, key)
 		}
 	}
 	return nil

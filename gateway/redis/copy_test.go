@@ -31,12 +31,21 @@ func TestCopyCanBeRepeated(t *testing.T) {
 	f := newCopyFixture(t, newMemory())
 	f.source.talk("SET s:1 a EX 1000 => +OK\nHSET s:2 f v g w => :2\nEXPIRE s:2 1000 => :1\nSADD s:3 a b => :2\n" +
 		"RPUSH s:4 b a b => :3\nZADD s:5 2.5 a -inf b => :2\nSET other c => +OK")
-	f.target.talk("SADD s:3 b a => :2\nEXPIRE s:3 1000 => :1\nSET s:ending x PX 100 => +OK")
+	f.target.talk("SET s:ending x PX 100 => +OK")
 	for range 2 {
 		f.want(FailOnConflict, "{5 0 0 []}", nil)
 		f.target.talk("MGET s:1 other => *[a nil]\nPERSIST s:1 => :1\nHGETALL s:2 => *[f v g w]\nPERSIST s:2 => :1\nTTL s:3 => :-1\n" +
 			"LRANGE s:4 0 9 => *[b a b]\nZRANGE s:5 0 9 WITHSCORES => *[b -inf a 2.5]")
 	}
+}
+
+func TestCopyBringsNoEndedKeyBack(t *testing.T) {
+	f := newCopyFixture(t, newMemory())
+	f.source.talk("MSET s:ada 1 s:bob 1 => +OK")
+	f.want(FailOnConflict, "{2 0 0 []}", nil)
+	f.target.talk("DEL s:bob => :1")
+	f.want(FailOnConflict, "{0 0 0 [{"+problemMissing+" 1 [s:bob]}]}", ErrConflict)
+	f.target.talk("EXISTS s:bob => :0")
 }
 
 func TestCopyWithConflicts(t *testing.T) {
