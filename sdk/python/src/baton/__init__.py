@@ -36,6 +36,7 @@ from ._errors import (
 from ._logins import ImportedLogin, LoadedLogin, LoginOutcome, SavedLogin, UsersLogin, rotated_cookie
 from ._operations import MISSING, Contents, ListedSession, ListenToken, Revoked, Snapshot
 from ._pushes import Gap, Push
+from ._tickets import narrow
 
 if TYPE_CHECKING:
     from ._app import App, serve
@@ -148,6 +149,7 @@ __all__ = [
     "UnknownSessionError",
     "UsersLogin",
     "View",
+    "narrow",
     "rotated_cookie",
     "serve",
 ]
