@@ -4,6 +4,7 @@ import uuid
 
 import django
 import pytest
+from django.apps import apps
 from django.conf import settings
 from django.core.exceptions import ImproperlyConfigured
 from django.http import HttpResponse
@@ -13,7 +14,7 @@ import baton
 from baton._logins import LoginOperations
 from baton.django import LoginEndedError, SessionMiddleware, SessionStore, end_logins, list_logins
 
-settings.configure(SECRET_KEY="test", SESSION_ENGINE="baton.django")
+settings.configure(SECRET_KEY="test", SESSION_ENGINE="baton.django", INSTALLED_APPS=["django.contrib.sessions"])
 django.setup()
 
 
@@ -82,6 +83,15 @@ def test_a_user_is_no_object_is_valid_unicode_and_depends_on_no_independent_fiel
     with override_settings(BATON_LOGINS=site | {"INDEPENDENT": ["us*"]}):
         with pytest.raises(ImproperlyConfigured, match="remove the field that USER reads"):
             log_in()
+
+
+def test_the_table_of_sessions_is_refused(site):
+    SessionMiddleware(HttpResponse)
+    model = apps.get_model("sessions", "Session")
+    with pytest.raises(ImproperlyConfigured, match="end_logins"):
+        model.objects.filter(session_key="key").delete()
+    with override_settings(SESSION_ENGINE="django.contrib.sessions.backends.db"):
+        assert model.objects.model is model
 
 
 def test_only_a_change_or_an_explicit_save_is_stored(visit):

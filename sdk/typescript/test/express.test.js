@@ -76,6 +76,12 @@ test('a user is no object, is valid Unicode, and depends on no independent field
   }
 })
 
+test('a user whom Passport has logged in is not taken for anonymous', async t => {
+  const { visit } = await startSite(t)
+  assert.match((await visit(req => (req.session.passport = { user: 7 }))).body, /Passport has logged a user in/)
+  assert.deepEqual((await visit(req => (req.session.passport = {}))).sent, ['save'])
+})
+
 test('a read is one request, and a rotation one write', async t => {
   const site = await startSite(t)
   assert.deepEqual((await site.visit()).sent, [])

@@ -27,6 +27,8 @@ export function encode(options: LoginStoreOptions, session: SessionData, deadlin
     Reflect.deleteProperty(main, name)
   }
   const user = nameOf(options.user(session))
+  if (!user && (Reflect.get(session, 'passport')?.user ?? '') !== '')
+    throw new TypeError("Passport has logged a user in, but the store's user finds none: read session.passport.user")
   if (fields.size > 0) checkUser(options, main, user)
 
   // Each request moves `expires`, and may take a millisecond off `originalMaxAge`. Neither must count as a change.

@@ -23,6 +23,7 @@ from ._contents import Contents, decode, encode
 from ._login import Login, LoginEndedError
 from ._settings import load_options
 from ._sources import SourceError, read_sessions
+from ._table import refuse_queries
 from ._watcher import add_watch
 
 __all__ = [
@@ -156,6 +157,7 @@ class SessionMiddleware(middleware.SessionMiddleware):  # type: ignore[misc]
         super().__init__(get_response)
         if issubclass(self.SessionStore, SessionStore):
             load_options()  # bad settings fail the start, and not each request
+            refuse_queries()
 
     def process_response(self, request: Any, response: Any) -> Any:
         session = getattr(request, "session", None)

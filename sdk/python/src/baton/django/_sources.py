@@ -35,7 +35,7 @@ def read_sessions(engine: str, skip_unreadable: bool) -> Iterator[FormerSession]
 
 
 def _read_database(store: Any, skip_unreadable: bool) -> Iterator[FormerSession]:
-    for row in store.model.objects.filter(expire_date__gt=timezone.now()).iterator():
+    for row in store.model._default_manager.filter(expire_date__gt=timezone.now()).iterator():
         try:  # the store's own `decode` would hide the error
             data = signing.loads(row.session_data, salt=store.key_salt, serializer=store.serializer)
         except Exception as error:
