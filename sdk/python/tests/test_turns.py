@@ -496,3 +496,8 @@ async def test_subgraph_with_a_state_of_its_own_is_refused_in_a_tool(caplog):
 
     assert await App(with_tool(delegate, "A")).say("go") == "handler_error"
     assert "checkpointer=True" in caplog.text
+
+
+def test_clients_do_not_see_the_error_of_a_tool():
+    results = [ToolMessage("private", tool_call_id="1", status=status) for status in ("success", "error")]
+    assert [default_show(result)["text"] for result in results] == ["private", "The tool has failed."]

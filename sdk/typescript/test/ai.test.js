@@ -174,6 +174,15 @@ test('an edit ends the later messages, and the model gets only the latest ones',
   assert.deepEqual([session, identity, body], ['chat:ada:1', 'ada', { tone: 'dry' }])
 })
 
+test("pages do not see the text of a tool's exception", async () => {
+  const c = startChat()
+  c.execute = () => Promise.reject(new Error('private'))
+  await c.turn('q', [[{ tool: 'look', input: {} }], ['done']])
+  const [, { parts }] = await c.messages()
+  assert.equal(parts.find(part => part.errorText).errorText, 'An error occurred.')
+  assert.doesNotMatch(await c.dump(), /private/)
+})
+
 test('a result that is too large is stored as an error, and an error of the model ends the answer', async () => {
   const c = startChat()
   c.execute = ({ size }) => '.'.repeat(size << 20)

@@ -29,11 +29,12 @@ class Event:
 def default_show(item: BaseMessage | Event, node: str | None = None) -> dict[str, Any]:
     """Returns `{id, type, text}` for a message or a token, and `{"type": "custom", "data": ...}` for an Event.
 
-    It cuts a text at 100,000 characters, and then adds `"cut": True`.
+    It cuts a text at 100,000 characters, and then adds `"cut": True`. It conceals a tool's error, which may have the text of
+    an exception.
     """
     if isinstance(item, Event):
         return {"type": "custom", "data": item.data}
-    text = item.text
+    text = "The tool has failed." if isinstance(item, ToolMessage) and item.status == "error" else item.text
     shown = {"id": item.id, "type": "ai" if isinstance(item, AIMessage) else item.type, "text": text[:_CHARACTERS_MAX]}
     return {**shown, "cut": True} if len(text) > _CHARACTERS_MAX else shown
 

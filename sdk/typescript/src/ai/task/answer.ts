@@ -93,7 +93,7 @@ export interface ChatRequest<S = {}> {
 
 /** The result of `streamText`, or a stream of UI message chunks. */
 export type Answer =
-  | { toUIMessageStream(options: { sendSources: boolean }): ReadableStream<UIMessageChunk> }
+  | { toUIMessageStream(options: { sendSources: boolean; redactToolErrors: boolean }): ReadableStream<UIMessageChunk> }
   | ReadableStream<UIMessageChunk>
 
 export type Respond<S> = (turn: Turn, request: ChatRequest<S>) => Answer | PromiseLike<Answer>
@@ -344,7 +344,8 @@ function countSteps({ chunks, isInStep }: Kept): number {
 
 function toStream(answer: Answer): ReadableStream<UIMessageChunk> {
   if (answer instanceof ReadableStream) return answer
-  if (typeof answer?.toUIMessageStream === 'function') return answer.toUIMessageStream({ sendSources: true })
+  if (typeof answer?.toUIMessageStream === 'function')
+    return answer.toUIMessageStream({ sendSources: true, redactToolErrors: true })
   throw new TypeError(
     'the function of a chat must return the result of streamText, or a stream of UI message chunks, and not a Response',
   )
