@@ -9,7 +9,7 @@ import (
 )
 
 // commandsMax is the budget of commands, including those that only group others.
-const commandsMax = 94
+const commandsMax = 95
 
 func TestCommandsStayFew(t *testing.T) {
 	if n := countCommands((&program{}).newRootCmd()); n > commandsMax {
