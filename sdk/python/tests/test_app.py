@@ -179,6 +179,23 @@ async def test_requests_of_a_task_take_turns():
         assert await peer.receive() == {"type": "result", "id": 1, "reply": 7}
 
 
+async def test_authorize_names_the_fields_that_it_has_read():
+    class Room(BaseModel):
+        guests: list[str] = []
+        lines: int = 0
+
+    s = baton.SessionType("s", ttl=60, state=Room)
+
+    @s.authorize
+    async def admit(request):
+        return "call" if request.user in (request.state.guests if request.user == "bob" else str(request.state)) else None
+
+    async with connected(s) as peer:
+        for user, fields in [("bob", ["guests"]), ("eve", ["*"])]:
+            result = await peer.exchange("authorize", kind="authorize", identity=user, state={"guests": ["bob"]})
+            assert result["reply"]["fields"] == fields
+
+
 async def test_authorize_gets_the_state_only_if_it_reads_it():
     s = declare("call", tag)
 
@@ -202,8 +219,8 @@ async def test_authorize_gets_the_state_only_if_it_reads_it():
         assert await ask("authorize", "ada") == {"permission": "close"}
         assert await ask("authorize", "bob") == "miss"
         assert [await ask("authorize", user, state={"Tags": ["bob"]}) for user in ["bob", "eve"]] == [
-            {"permission": "call"},
-            {},
+            {"permission": "call", "fields": ["*"]},  # a field has an alias
+            {"fields": ["*"]},
         ]
         assert (await peer.exchange("tag", input=""))["type"] == "miss"
         answers = [await ask("authorize_open", user) for user in ["ada", "bob", "cy", "dan", "eve"]]
