@@ -6,67 +6,73 @@ import (
 	"os"
 	"slices"
 	"sort"
+	"strconv"
 	"strings"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
-	"gopkg.in/yaml.v3"
+
+	"github.com/baton-cluster/baton/internal/input"
 )
 
-// commandLineOnly lists flags that are never filled from the environment or the configuration file,
-// either for all commands or as "COMMAND FLAG". For example, in a node's container BATON_NAME is
-// that node's name, and must not become the --name of "pki issue".
-var commandLineOnly = map[string]bool{
-	"help": true, "config": true, "force": true, "baton help all": true,
-	"baton session restore overwrite": true, "baton session restore prefix": true, "baton session restore as": true,
-	"baton session restore run-alarms-and-tasks": true, "baton export session": true,
-	"baton session restore undo": true, "baton export from": true, "baton export prefix": true,
-	"baton import overwrite": true, "baton import ttl": true, "baton import shared": true, "baton import state-version": true,
-	"baton pki issue name": true, "baton pki renew name": true, "baton token create name": true,
-	"baton token create nodes": true, "baton status nodes": true, // BATON_NODES has addresses, for apps and the agent
-	"baton session close identity": true, "baton session close yes": true, "baton session close by-messages": true,
-	"baton session close prefix": true, "baton session list identity": true, "baton top users": true,
-	"baton token list kind": true, "baton token revoke kind": true,
-	"baton lock-out set":        true,
-	"baton leave dead":          true,
-	"baton clients connections": true, "baton clients node": true,
-	"baton clients disconnect all": true, "baton clients disconnect client": true,
-	"baton snapshot verify restore":    true,
-	"baton session dead-letters retry": true, "baton session dead-letters discard": true, "baton session dead-letters prefix": true,
+// configurableCommands are those whose flags may come from a variable or from the configuration file, and configurableFlags the
+// flags of other commands that may. No flag that confirms or widens an action belongs here.
+var (
+	configurableCommands = []string{"baton start", "baton agent", "baton dev", "baton demo", "baton bench"}
+	configurableFlags    = strings.Fields(`addr pki timeout json quiet data name cell mgmt-addr user-addr join init host http
+		backup-endpoint backup-key-file encrypt-to redis-password-file redis-user nodes-ca node node-db secret-file disk-budget redis-budget
+		concurrency deadline max-moves max-pause placement rate limit window since watch wide wait-healthy ledger lang clone
+		dry-run bytes for handler identity match out permission prefix session sessions site ttl user`)
+)
+
+// otherMeanings lists the exceptions as "COMMAND FLAG". For example, in a node's container BATON_NAME is that node's name, and
+// must not become the --name of "pki issue".
+var otherMeanings = map[string]bool{
+	"baton start check": true, "baton pki issue name": true, "baton pki renew name": true, "baton token create name": true,
+	"baton session restore prefix": true, "baton export session": true, "baton export prefix": true, "baton import ttl": true,
+	"baton session close identity": true, "baton session close prefix": true, "baton session list identity": true,
+	"baton clients node": true, "baton session dead-letters prefix": true,
 }
 
-// fillFlags fills each flag that the command line did not set from BATON_<FLAG>, or else from
+func isConfigurable(command string, f *pflag.Flag) bool {
+	isDeclared := slices.Contains(configurableCommands, command) || slices.Contains(configurableFlags, f.Name)
+	return isDeclared && f.Name != "help" && f.Name != "config" && !isCellSelector(f) && !otherMeanings[command+" "+f.Name]
+}
+
+// fillFlags fills each configurable flag that the command line did not set from BATON_<FLAG>, or else from
 // the configuration file, or else from this machine's node. It reports all invalid values at
 // once.
 func (p *program) fillFlags(cmd *cobra.Command) error {
-	if !cmd.Flags().Changed("config") {
-		if v, ok := p.console.Env("BATON_CONFIG"); ok {
-			p.console.global.config = v
-		}
+	if v, ok := p.console.Env("BATON_CONFIG"); ok && !cmd.Flags().Changed("config") {
+		p.console.global.config = input.Trim(v)
 	}
 	file, err := readConfig(p.console.global.config)
 	if err != nil {
 		return err
 	}
 	var errs []error
+	p.configured = map[string]configured{}
 	cmd.Flags().VisitAll(func(f *pflag.Flag) {
-		if f.Changed || isCellSelector(f) || commandLineOnly[f.Name] || commandLineOnly[cmd.CommandPath()+" "+f.Name] {
+		v, ok := file[f.Name]
+		where := v.source + ": " + f.Name
+		if text, isSet := p.console.Env(envName(f.Name)); isSet {
+			v, ok, where = configured{input.Trim(text), text, envName(f.Name)}, true, "environment "+envName(f.Name)
+		}
+		if !ok || f.Changed || !isConfigurable(cmd.CommandPath(), f) {
 			return
 		}
-		name := envName(f.Name)
-		if v, ok := p.console.Env(name); ok {
-			if err := cmd.Flags().Set(f.Name, v); err != nil {
-				errs = append(errs, fmt.Errorf("environment %s: %w", name, err))
-			}
-			return
+		if f.Name == "data" && v.former != v.text && hasNodeData(v.former) {
+			v.text = v.former
 		}
-		if v, ok := file[f.Name]; ok {
-			if err := cmd.Flags().Set(f.Name, v); err != nil {
-				errs = append(errs, fmt.Errorf("%s: %s: %w", p.console.global.config, f.Name, err))
-			}
+		if on, err := input.Bool(v.text); err == nil && f.Value.Type() == "bool" {
+			v.text = strconv.FormatBool(on)
+		}
+		p.configured[f.Name] = v
+		if err := cmd.Flags().Set(f.Name, v.text); err != nil {
+			errs = append(errs, fmt.Errorf("%s: %w", where, err))
 		}
 	})
-	errs = append(errs, chooseCluster(&p.console, cmd, file["data"]))
+	errs = append(errs, chooseCluster(&p.console, cmd, file["data"].text))
 	known := knownFlags(cmd.Root())
 	errs = append(errs, checkConfigNames(known, file, p.console.global.config)...)
 	p.unknown = findUnknownVariables(known, os.Environ())
@@ -77,48 +83,13 @@ func envName(flag string) string {
 	return "BATON_" + strings.ToUpper(strings.ReplaceAll(flag, "-", "_"))
 }
 
-// readConfig reads a configuration file: a flat YAML map from flag names to values. A YAML list
-// becomes a comma-separated value.
-func readConfig(path string) (map[string]string, error) {
-	if path == "" {
-		return nil, nil
-	}
-	raw, err := os.ReadFile(path)
-	if err != nil {
-		return nil, fmt.Errorf("--config: %w", err)
-	}
-	var doc map[string]any
-	if err := yaml.Unmarshal(raw, &doc); err != nil {
-		return nil, fmt.Errorf("--config %s: %w", path, err)
-	}
-	out := make(map[string]string, len(doc))
-	for key, v := range doc {
-		name := strings.ReplaceAll(key, "_", "-")
-		switch v := v.(type) {
-		case []any:
-			parts := make([]string, len(v))
-			for i, e := range v {
-				parts[i] = fmt.Sprint(e)
-			}
-			out[name] = strings.Join(parts, ",")
-		case nil: // a name without a value
-			out[name] = ""
-		case map[string]any:
-			return nil, fmt.Errorf("--config %s: %s must be a value or a list", path, key)
-		default:
-			out[name] = fmt.Sprint(v)
-		}
-	}
-	return out, nil
-}
-
 // knownFlags returns the flag names of all commands. A name maps to true if the environment and the
 // configuration file may set that flag.
 func knownFlags(root *cobra.Command) map[string]bool {
 	known := map[string]bool{}
 	var walk func(*cobra.Command)
 	walk = func(c *cobra.Command) {
-		note := func(f *pflag.Flag) { known[f.Name] = !commandLineOnly[f.Name] }
+		note := func(f *pflag.Flag) { known[f.Name] = known[f.Name] || isConfigurable(c.CommandPath(), f) }
 		c.Flags().VisitAll(note)
 		c.PersistentFlags().VisitAll(note)
 		for _, sub := range c.Commands() {
@@ -151,11 +122,13 @@ func findUnknownVariables(known map[string]bool, environ []string) (unknown []st
 // checkConfigNames returns an error for each key of the configuration file that is not a flag of
 // any command, to catch typing mistakes. Flags of other commands are accepted, because all commands
 // share one file.
-func checkConfigNames(known map[string]bool, file map[string]string, path string) []error {
+func checkConfigNames(known map[string]bool, file map[string]configured, path string) []error {
 	var errs []error
 	for name := range file {
-		if !known[name] {
+		if isAllowed, exists := known[name]; !exists {
 			errs = append(errs, fmt.Errorf("%s: no command has a flag %q", path, name))
+		} else if !isAllowed {
+			errs = append(errs, fmt.Errorf("%s: give --%s on the command line", path, name))
 		}
 	}
 	sort.Slice(errs, func(i, j int) bool { return errs[i].Error() < errs[j].Error() })

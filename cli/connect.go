@@ -7,9 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net"
 	"os"
-	"strconv"
 	"strings"
 	"time"
 
@@ -18,6 +16,7 @@ import (
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/internal/input"
 )
 
 const (
@@ -136,10 +135,8 @@ func bindAdminCall[T any](
 func checkAddrs(flag string, addrs []string) error {
 	var errs []error
 	for _, a := range addrs {
-		if _, port, err := net.SplitHostPort(a); err != nil {
-			errs = append(errs, fmt.Errorf("%s %q: want HOST:PORT", flag, a))
-		} else if n, err := strconv.Atoi(port); err != nil || n < 0 || n > 65535 {
-			errs = append(errs, fmt.Errorf("%s %q: the port must be a number up to 65535", flag, a))
+		if err := input.Address(a); err != nil {
+			errs = append(errs, fmt.Errorf("%s %q: %w", flag, a, err))
 		}
 	}
 	if len(addrs) == 0 {

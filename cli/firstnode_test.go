@@ -185,7 +185,7 @@ func TestRootLeavesFilesToTheNode(t *testing.T) {
 func TestVoterNames(t *testing.T) {
 	for name, votes := range map[string]bool{"n2": true, "n4": false} {
 		s := startFlags{name: name, roles: []string{"server", "worker"}, expect: 3, voterNames: []string{"n1", "n2", "n3"}}
-		s.applyDefaults(&console{Env: machine{}.lookupEnv})
+		s.applyDefaults(&console{Env: machine{}.lookupEnv}, nil)
 		if slices.Contains(s.roles, "server") != votes || (s.expect == 3) != votes {
 			t.Errorf("%s has the roles %v, and expects %d nodes", name, s.roles, s.expect)
 		}

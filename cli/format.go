@@ -7,10 +7,11 @@ import (
 	"strings"
 	"text/tabwriter"
 	"time"
+	"unicode/utf8"
 )
 
 // printTable writes rows in aligned columns, under the space-separated headings in head. An empty
-// cell is shown as "-".
+// cell is shown as "-", and one that could control the terminal is quoted.
 func printTable(w io.Writer, head string, rows [][]string) {
 	tw := tabwriter.NewWriter(w, 0, 4, 2, ' ', 0)
 	fmt.Fprintln(tw, strings.ReplaceAll(head, " ", "\t"))
@@ -22,11 +23,19 @@ func printTable(w io.Writer, head string, rows [][]string) {
 			if i > 0 {
 				fmt.Fprint(tw, "\t")
 			}
-			fmt.Fprint(tw, c)
+			fmt.Fprint(tw, quoteUnlessPrintable(c))
 		}
 		fmt.Fprintln(tw)
 	}
 	_ = tw.Flush()
+}
+
+// quoteUnlessPrintable keeps the line breaks and escape sequences in a user's text from the terminal.
+func quoteUnlessPrintable(s string) string {
+	if utf8.ValidString(s) && !strings.ContainsFunc(s, func(r rune) bool { return !strconv.IsPrint(r) }) {
+		return s
+	}
+	return strconv.Quote(s)
 }
 
 // printList prints one JSON object per line with --json. Otherwise it calls table, which is printTable or

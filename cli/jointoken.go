@@ -7,10 +7,10 @@ import (
 	"log/slog"
 	"net"
 	"strconv"
-	"strings"
 	"time"
 
 	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/internal/input"
 	"github.com/baton-cluster/baton/server"
 )
 
@@ -78,10 +78,10 @@ func (s *startFlags) certificateHost() string {
 func readJoinToken(ctx context.Context, con *console, file string) (string, error) {
 	if file == "" {
 		text, _ := con.Env("BATON_JOIN_TOKEN")
-		return text, nil
+		return input.Trim(text), nil
 	}
 	text, err := con.readSecret(ctx, file, "join token")
-	if text = strings.TrimSpace(text); text == "" && err == nil {
+	if text = input.Trim(input.Text([]byte(text))); text == "" && err == nil {
 		err = errors.New("the file is empty")
 	}
 	if err != nil {

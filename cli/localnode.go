@@ -9,6 +9,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/baton-cluster/baton/cluster/datadir"
+	"github.com/baton-cluster/baton/internal/input"
 	"github.com/baton-cluster/baton/server"
 )
 
@@ -35,6 +37,11 @@ func readLocalNode(dir string) (n localNode, err error) {
 		err = json.Unmarshal(data, &n)
 	}
 	return n, err
+}
+
+func hasNodeData(dir string) bool {
+	record, _, _ := datadir.ReadRecord(dir)
+	return record.ClusterID != ""
 }
 
 // write replaces the file in dir atomically.
@@ -69,8 +76,15 @@ func defaultDataDir(con *console) string {
 }
 
 // applyDefaults fills in the flags whose defaults depend on the machine or on other flags.
-func (s *startFlags) applyDefaults(con *console) {
+// A node keeps the name and the cell under which it has run, even if their text is now read in another way.
+func (s *startFlags) applyDefaults(con *console, values map[string]configured) {
 	s.data = cmp.Or(s.data, defaultDataDir(con))
+	if n, err := readLocalNode(s.data); err == nil && n.Name == values["name"].former {
+		s.name = n.Name
+	}
+	if record, _, _ := datadir.ReadRecord(s.data); record.Cell != "" && record.Cell == values["cell"].former {
+		s.cell = record.Cell
+	}
 	if s.name == "" {
 		s.name = defaultName(s.data)
 	}
@@ -126,7 +140,7 @@ func (n localNode) record(con *console) error {
 // namedDataDir returns the data directory that the environment or else the configuration file names, or "".
 func namedDataDir(con *console, configuredData string) string {
 	data, _ := con.Env(envName("data"))
-	return cmp.Or(data, configuredData)
+	return cmp.Or(input.Trim(data), configuredData)
 }
 
 // findLocalData returns the data directory of a node of this machine, or "".

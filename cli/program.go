@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/baton-cluster/baton/cli/internal/extension"
+	"github.com/baton-cluster/baton/internal/input"
 )
 
 // program is one run of the command line. Its fields hold everything that comes from the operating
@@ -27,8 +28,9 @@ type program struct {
 	Prepare func(supervise bool)
 
 	secondSignal chan struct{}
-	unknown      []string // BATON_* environment variables that match no flag
-	usage        string   // usage line to print, if the command line was invalid
+	unknown      []string              // BATON_* environment variables that match no flag
+	configured   map[string]configured // the flags that a variable or the configuration file has set
+	usage        string                // usage line to print, if the command line was invalid
 }
 
 // Run executes one command line and returns the exit code.
@@ -64,7 +66,7 @@ func (p *program) Run(ctx context.Context, args []string) int {
 // failed to parse the command line, so that the usage error still has the requested format.
 func (p *program) wantsJSON(args []string) bool {
 	set, _ := p.console.Env(envName("json"))
-	want, _ := strconv.ParseBool(set)
+	want, _ := input.Bool(set)
 	for _, a := range args {
 		switch v, given := strings.CutPrefix(a, "--json="); {
 		case a == "--":
@@ -139,6 +141,7 @@ func (p *program) newRootCmd() *cobra.Command {
 		}
 	}
 	root.AddCommand(newVersionCmd(&p.console, p.version()))
+	typeFlags(root)
 	shortenHelp(root)
 	return root
 }

@@ -84,9 +84,9 @@ func printCostReport(w io.Writer, r admin.Report) {
 			[]string{
 				at(c.At),
 				c.Node,
-				formatName(c.Session),
-				formatName(c.Identity),
-				formatName(c.Method),
+				c.Session,
+				c.Identity,
+				c.Method,
 				c.Kind,
 				formatDuration(c.RanUS),
 				c.Why,
@@ -100,7 +100,7 @@ func printCostReport(w io.Writer, r admin.Report) {
 
 	rows = nil
 	for _, p := range r.Pauses {
-		rows = append(rows, []string{at(p.At), p.Node, formatName(p.Session), formatName(p.Identity), formatDuration(p.PauseUS)})
+		rows = append(rows, []string{at(p.At), p.Node, p.Session, p.Identity, formatDuration(p.PauseUS)})
 	}
 	section(fmt.Sprintf("Pauses that clients reported: %d%s", r.Paused, describePauses(r.PauseUS)), "AT NODE SESSION IDENTITY PAUSE", rows)
 
@@ -109,7 +109,7 @@ func printCostReport(w io.Writer, r admin.Report) {
 	for i, m := range r.Errors {
 		failed += m.Errors
 		if i < reportRows {
-			rows = append(rows, []string{formatName(m.Method), m.Kind, formatInt(m.Calls), formatInt(m.Errors), formatCodes(m.Codes)})
+			rows = append(rows, []string{m.Method, m.Kind, formatInt(m.Calls), formatInt(m.Errors), formatCodes(m.Codes)})
 		}
 	}
 	section(fmt.Sprintf("Errors: %d in %d runs of handlers", failed, r.Calls), "METHOD KIND CALLS ERRORS CODES", rows)

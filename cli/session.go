@@ -13,6 +13,7 @@ import (
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/internal/input"
 )
 
 // operatorHelp is appended to the help of the commands that read a session's values or change it.
@@ -250,7 +251,7 @@ func (f *ttlFlag) Type() string { return "duration" }
 func (f *ttlFlag) Set(text string) (err error) {
 	d := baton.TTLNever
 	if text != "never" {
-		d, err = time.ParseDuration(text)
+		d, err = input.Duration(text)
 	}
 	*f = ttlFlag(d)
 	return err

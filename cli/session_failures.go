@@ -167,7 +167,7 @@ func failureRows(s admin.SessionInfo) (rows [][]string) {
 	for _, g := range s.Failures {
 		f := g.Oldest
 		problem := fmt.Sprintf("%s %q", f.Code, f.Message)
-		rows = append(rows, []string{s.Cell, s.ID, formatFailureKind(f), formatName(f.Handler), formatInt(g.Count), problem})
+		rows = append(rows, []string{s.Cell, s.ID, formatFailureKind(f), f.Handler, formatInt(g.Count), problem})
 	}
 	return rows
 }

@@ -115,7 +115,7 @@ func listSessions(ctx context.Context, con *console, a *admin.Client, timeout ti
 		}
 		rows = append(rows, []string{
 			s.Cell, s.ID, formatOwner(s, ""), formatInt(s.Epoch), formatInt(s.Attached),
-			formatSeconds(s.ExpiresInS), formatSize(s.Bytes), formatName(cmp.Or(s.Identity, s.User)),
+			formatSeconds(s.ExpiresInS), formatSize(s.Bytes), cmp.Or(s.Identity, s.User),
 		})
 	}
 	switch {
@@ -239,17 +239,17 @@ func printSessionText(w io.Writer, s admin.SessionInfo) {
 		fmt.Fprintf(w, "in cell %s\n", s.Cell)
 	}
 	if s.User != "" {
-		fmt.Fprintf(w, "login of  %s\n", formatName(s.User))
+		fmt.Fprintf(w, "login of  %s\n", quoteUnlessPrintable(s.User))
 	}
 	if !s.Deadline.IsZero() {
 		fmt.Fprintf(w, "deadline  %s\n", s.Deadline.Format(time.RFC3339))
 	}
 	if s.Identity != "" {
-		fmt.Fprintf(w, "opened by %s\n", s.Identity)
+		fmt.Fprintf(w, "opened by %s\n", quoteUnlessPrintable(s.Identity))
 	}
 	for i, c := range s.Clients {
 		if i < len(s.ClientIdentities) && s.ClientIdentities[i] != "" {
-			c += ", " + s.ClientIdentities[i]
+			c += ", " + quoteUnlessPrintable(s.ClientIdentities[i])
 		}
 		fmt.Fprintf(w, "client %s\n", c)
 	}

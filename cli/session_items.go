@@ -5,8 +5,6 @@ import (
 	"encoding/base64"
 	"fmt"
 	"io"
-	"strconv"
-	"strings"
 	"unicode/utf8"
 
 	"github.com/spf13/cobra"
@@ -62,12 +60,4 @@ func printItems(con *console, page admin.ItemPage, reverse bool) {
 		}
 		con.logf("there are more items: continue with %s %q", flag, page.Items[len(page.Items)-1].Key)
 	}
-}
-
-// quoteUnlessPrintable keeps the control characters that a client has stored from the terminal.
-func quoteUnlessPrintable(s string) string {
-	if utf8.ValidString(s) && !strings.ContainsFunc(s, func(r rune) bool { return !strconv.IsPrint(r) }) {
-		return s
-	}
-	return strconv.Quote(s)
 }

@@ -108,7 +108,7 @@ func (r *sizeReport) print(w io.Writer) {
 	var rows [][]string
 	for _, t := range slices.Concat(r.Types, []typeSize{{"(other types)", r.OtherTypes}, {"(no type)", r.WithoutType}}) {
 		if t.Sessions > 0 {
-			rows = append(rows, []string{formatName(t.Type), formatInt(t.Sessions), formatSize(t.Bytes)})
+			rows = append(rows, []string{t.Type, formatInt(t.Sessions), formatSize(t.Bytes)})
 		}
 	}
 	printTable(w, "TYPE SESSIONS BYTES", append(rows, []string{"(all)", formatInt(r.Total.Sessions), formatSize(r.Total.Bytes)}))
@@ -116,7 +116,7 @@ func (r *sizeReport) print(w io.Writer) {
 	fmt.Fprintln(w, "\nLargest sessions")
 	rows = nil
 	for _, s := range r.Largest {
-		rows = append(rows, []string{s.Cell, formatName(s.ID), formatName(s.Identity), formatOwner(s, ""), formatSize(s.Bytes)})
+		rows = append(rows, []string{s.Cell, s.ID, s.Identity, formatOwner(s, ""), formatSize(s.Bytes)})
 	}
 	printTableByCell(w, "ID USER OWNER BYTES", rows)
 }

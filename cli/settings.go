@@ -15,6 +15,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/internal/input"
 	"github.com/baton-cluster/baton/server/accessrules"
 )
 
@@ -118,6 +119,10 @@ func newSettingsSetCmd(con *console) *cobra.Command {
 	r.addFlags(cmd)
 	r.setDefaultTimeout(time.Minute) // the leader tests a new backup target
 	cmd.RunE = con.wrapRun(func(ctx context.Context, args []string) error {
+		if slices.Contains(args, "") { // an unset variable of a script
+			return usageError{errors.New("each setting must be NAME=VALUE"), "baton settings set"}
+		}
+		args = splitSettings(args)
 		access, err := parseAccess(args)
 		if err != nil {
 			return usageError{err, "baton settings set"}
@@ -194,11 +199,16 @@ var settingName = regexp.MustCompile(`^([a-z-]+|~.*)$`)
 // parseSettings parses arguments of the form NAME=VALUE. The quotas that they do not name keep their values from now.
 func parseSettings(args []string, now admin.Limits) (c settingsChange, err error) {
 	access := admin.AccessRules{}
+	given := map[string]string{}
 	for _, arg := range args {
 		name, value := cutSetting(arg)
 		if value == "" || !settingName.MatchString(name) { // an unset variable in a script must not turn anything off
 			return c, errors.New("each setting must be NAME=VALUE, such as backup-retain=30d; the value none removes a quota or a target")
 		}
+		if former, ok := given[name]; ok && former != value && slices.Contains(listSettings, name) {
+			return c, fmt.Errorf("%s is given twice: separate its values by commas", name)
+		}
+		given[name] = value
 		if slices.Contains(accessrules.Names, name) {
 			access[name] = value
 			c.limits.Access = access
@@ -223,11 +233,34 @@ func parseAccess(args []string) (admin.AccessRules, error) {
 	return loadAccess(c.limits.Access)
 }
 
+// listSettings are the settings whose values are lists.
+var listSettings = []string{"auth-audience", "web-origins", "trusted-proxies", "backup-encrypt-to"}
+
+// nextSetting matches the separator before a further NAME=VALUE, also if the name is mistyped, so that it is refused. A value may
+// have commas and spaces too, as a list has, and a key in PEM has "=" after letters.
+var nextSetting = regexp.MustCompile(`([\s,;]+)["']?(?:(?i:[a-z]+[-_][a-z_-]+|auth|lease|spread)\s*=|~\S+\*=)|(,)[a-z]+=`)
+
+// splitSettings splits texts that may each have several settings, with commas, semicolons or white space between them.
+func splitSettings(texts []string) (args []string) {
+	for _, text := range texts {
+		start := 0
+		for _, m := range nextSetting.FindAllStringSubmatchIndex(text, -1) {
+			args = append(args, text[start:m[0]])
+			start = max(m[3], m[5])
+		}
+		args = append(args, strings.TrimRight(text[start:], ",; \t\r\n"))
+	}
+	for i := range args {
+		args[i] = input.Trim(args[i])
+	}
+	return slices.DeleteFunc(args, func(arg string) bool { return arg == "" })
+}
+
 // cutSetting splits NAME=VALUE. A value may contain "=", and so may a name that is a pattern of Redis keys.
 func cutSetting(arg string) (name, value string) {
-	if last := strings.LastIndex(arg, "="); last >= 0 && strings.HasPrefix(arg, "~") {
-		return arg[:last], arg[last+1:]
-	}
 	name, value, _ = strings.Cut(arg, "=")
-	return name, value
+	if last := strings.LastIndex(arg, "="); last >= 0 && strings.HasPrefix(arg, "~") {
+		name, value = arg[:last], arg[last+1:]
+	}
+	return strings.TrimSpace(name), input.Trim(value)
 }

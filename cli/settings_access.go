@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/internal/input"
 	"github.com/baton-cluster/baton/server/accessrules"
 )
 
@@ -33,11 +34,10 @@ var errNoKeyFile = errors.New("auth: want tokens, anyone, the URL of a key set, 
 // leaves this machine.
 func loadAccess(a admin.AccessRules) (admin.AccessRules, error) {
 	if file := a["auth"]; accessrules.NamesKeys(file) && !strings.Contains(file, "://") && !strings.Contains(file, "-----BEGIN") {
-		text, _ := os.ReadFile(file) // its error quotes the value, which might be a secret
-		if !strings.Contains(string(text), "-----BEGIN") {
+		content, _ := os.ReadFile(file) // its error quotes the value, which might be a secret
+		if a["auth"] = input.Text(content); !strings.Contains(a["auth"], "-----BEGIN") {
 			return nil, errNoKeyFile
 		}
-		a["auth"] = string(text)
 	}
 	return accessrules.Check(a)
 }

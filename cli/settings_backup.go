@@ -5,13 +5,13 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"strconv"
 	"strings"
 	"time"
 
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/backup"
 	"github.com/baton-cluster/baton/backup/s3"
+	"github.com/baton-cluster/baton/internal/input"
 )
 
 // backupPrefix begins the name of each setting of the backup policy.
@@ -72,13 +72,13 @@ func addPolicyChange(c *admin.BackupPolicyChange, name, value string) error {
 	case "backup-sse-key":
 		c.SSEKey = &value
 	case "backup-encrypt-to":
-		keys := strings.FieldsFunc(value, func(r rune) bool { return r == ',' })
+		keys := input.List(value)
 		c.EncryptTo = new(nonNil(keys))
 		if _, err := backup.ParsePublicKeys(keys...); err != nil || len(keys) == 0 && value != "" {
 			return cmp.Or(err, errors.New("no key is given"))
 		}
 	case "backup-interval":
-		d, err := time.ParseDuration(value)
+		d, err := input.Duration(value)
 		c.IntervalUS = new(d.Microseconds())
 		if err != nil {
 			return errors.New("want a duration such as 10s")
@@ -98,17 +98,12 @@ func addPolicyChange(c *admin.BackupPolicyChange, name, value string) error {
 // retainForever is a value of server.Backups.Retain.
 const retainForever = -time.Second
 
-// parseRetention parses a duration, a number of days, or "forever".
+// parseRetention parses a duration or "forever".
 func parseRetention(text string) (time.Duration, error) {
 	if text == "forever" {
 		return retainForever, nil
 	}
-	d, err := time.ParseDuration(text)
-	if number, ok := strings.CutSuffix(text, "d"); ok {
-		var days uint64
-		days, err = strconv.ParseUint(number, 10, 16)
-		d = time.Duration(days) * 24 * time.Hour
-	}
+	d, err := input.Duration(text)
 	if err != nil || d < time.Minute {
 		return 0, errors.New("want a duration from 1m on, such as 36h or 30d, or forever")
 	}

@@ -3,13 +3,13 @@ package cli
 import (
 	"errors"
 	"fmt"
-	"math"
 	"slices"
 	"strconv"
 	"strings"
 	"time"
 
 	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/internal/input"
 )
 
 const limitsHelp = `Limits:
@@ -109,7 +109,7 @@ func addLimitChange(c *admin.LimitsChange, name, value string, now *admin.Limits
 
 // parseMicros parses a positive duration.
 func parseMicros(text, example string) (int64, error) {
-	d, err := time.ParseDuration(text)
+	d, err := input.Duration(text)
 	if err != nil || d < time.Microsecond {
 		return 0, fmt.Errorf("invalid duration %q: for example %s", text, example)
 	}
@@ -127,20 +127,12 @@ func parseKeyQuota(pattern, value string) (*admin.KeyQuota, error) {
 	return &admin.KeyQuota{Prefix: prefix, Limit: limit}, err
 }
 
-// units maps the lower-case name of a size unit to its number of bytes.
-var units = map[string]float64{
-	"b": 1, "kb": 1e3, "mb": 1e6, "gb": 1e9, "tb": 1e12, "kib": 1 << 10, "mib": 1 << 20, "gib": 1 << 30, "tib": 1 << 40,
-}
-
-// parseSize parses a positive number of bytes with a unit, such as "8GiB".
 func parseSize(text string) (uint64, error) {
-	digits := strings.TrimRight(text, "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ ")
-	n, err := strconv.ParseFloat(digits, 64)
-	unit, known := units[strings.ToLower(strings.TrimSpace(text[len(digits):]))]
-	if bytes := n * unit; err == nil && known && bytes >= 1 && bytes < math.MaxInt64 {
-		return uint64(bytes), nil
+	n, err := input.Size(text)
+	if err != nil {
+		return 0, fmt.Errorf("invalid size %q: %w", text, err)
 	}
-	return 0, fmt.Errorf("invalid size %q: want a number and a unit, such as 8GiB, 500MB or 100B", text)
+	return n, nil
 }
 
 // sizeFlag is a flag value in bytes, with a unit. 0 selects the default.

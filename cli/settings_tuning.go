@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/internal/input"
 )
 
 const tuningHelp = `Behaviour of the nodes:
@@ -111,7 +112,7 @@ func parseVoters(text string) (uint32, error) {
 
 // parsePeriod returns a duration in microseconds, or -1 for "never", "none" and a negative duration.
 func parsePeriod(text string) (int64, error) {
-	if d, _ := time.ParseDuration(text); d < 0 || text == "never" || text == "none" {
+	if d, _ := input.Duration(text); d < 0 || text == "never" || text == "none" {
 		return -1, nil
 	}
 	return parseMicros(text, "30s")

@@ -7,10 +7,12 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"strings"
 
 	"github.com/spf13/cobra"
 
 	"github.com/baton-cluster/baton/backup"
+	"github.com/baton-cluster/baton/internal/input"
 )
 
 func newSnapshotKeygenCmd(con *console) *cobra.Command {
@@ -54,10 +56,9 @@ func readBackupKeys(path string) (keys []backup.PrivateKey, err error) {
 	if path == "" {
 		return nil, nil
 	}
-	f, err := os.Open(path)
+	file, err := os.ReadFile(path)
 	if err == nil {
-		defer f.Close()
-		keys, err = backup.ParsePrivateKeys(f)
+		keys, err = backup.ParsePrivateKeys(strings.NewReader(input.TrimLines(input.Text(file))))
 	}
 	if err != nil {
 		return nil, localError{fmt.Errorf("--backup-key-file: %w", err)}

@@ -53,7 +53,7 @@ type startFlags struct {
 	quotas                                      server.Quotas     // from firstValues
 	warnings                                    []string          // about the flags, for the node's log
 
-	allowsPlaintext bool
+	allowsPlaintext, onlyChecks bool
 }
 
 const (
@@ -88,9 +88,12 @@ func (p *program) newStartCmd() *cobra.Command {
 	cmd.Flags().BoolVar(&s.devNames, devNamesFlag, false, "take credentials for the names of users")
 	cmd.Flag(devNamesFlag).Hidden = true
 	cmd.RunE = p.console.wrapRun(func(ctx context.Context, _ []string) error {
-		s.applyDefaults(&p.console)
+		s.applyDefaults(&p.console, p.configured)
 		if err := s.applyFirstValues(); err != nil {
 			return usageError{fmt.Errorf("--set: %w", err), "baton start"}
+		}
+		if s.onlyChecks {
+			return p.checkStart(cmd.Flags(), &s)
 		}
 		return p.start(ctx, s)
 	})
@@ -114,6 +117,7 @@ func (s *startFlags) addNodeFlags(f *pflag.FlagSet) {
 		"",
 		"append the audit log of admin calls to this file, in JSON (default: the log output, at any level)",
 	)
+	f.BoolVar(&s.onlyChecks, "check", false, "print the configuration as it was understood, with each value's source, and start nothing")
 	f.StringVar(&s.logLevel, "log-level", "warn", "debug, info, warn or error; with --json the log is in JSON")
 }
 
@@ -226,7 +230,11 @@ func (s *startFlags) validate(own *handlers.Mux) (*handlers.Mux, slog.Level, err
 	for _, a := range []struct {
 		flag  string
 		addrs []string
-	}{{"--http", listIfSet(s.http)}, {"--user-addr", []string{s.userAddr}}, {"--mgmt-addr", []string{s.mgmtAddr}}, {"--join", s.join}} {
+	}{
+		{"--http", listIfSet(s.http)}, {"--user-addr", []string{s.userAddr}}, {"--mgmt-addr", []string{s.mgmtAddr}}, {"--join", s.join},
+		{"--redis", listIfSet(s.redis.addr)}, {"--advertise-redis-addr", listIfSet(s.redis.advertise)},
+		{"--advertise-user-addr", listIfSet(s.advertiseUser)}, {"--advertise-mgmt-addr", listIfSet(s.advertiseMgmt)},
+	} {
 		if len(a.addrs) > 0 {
 			errs = append(errs, checkAddrs(a.flag, a.addrs))
 		}

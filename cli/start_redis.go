@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/baton-cluster/baton/internal/env/livefile"
+	"github.com/baton-cluster/baton/internal/input"
 	"github.com/baton-cluster/baton/server"
 	"github.com/baton-cluster/baton/server/auth"
 )
@@ -62,13 +63,13 @@ func (r *redisFlags) validate() error {
 func (r *redisFlags) readPassword(con *console) (string, error) {
 	if r.passwordFile == "" {
 		password, _ := con.Env("BATON_REDIS_PASSWORD")
-		return password, nil
+		return strings.TrimRight(password, "\r\n"), nil
 	}
 	b, err := os.ReadFile(r.passwordFile)
 	if err != nil {
 		return "", localError{fmt.Errorf("--redis-password-file: %w", err)}
 	}
-	password := strings.TrimRight(string(b), "\r\n")
+	password := strings.TrimRight(input.Text(b), "\r\n")
 	if password == "" {
 		return "", localError{fmt.Errorf("--redis-password-file: %s is empty", r.passwordFile)}
 	}

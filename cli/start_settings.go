@@ -4,12 +4,10 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"regexp"
 	"slices"
 	"time"
 
 	"github.com/baton-cluster/baton/admin"
-	"github.com/baton-cluster/baton/cluster/datadir"
 )
 
 const firstValuesHelp = "give a new cluster a setting, as `NAME=VALUE` of baton settings set; may be repeated. An existing cluster\ntakes only backups, if it has none"
@@ -19,23 +17,6 @@ var firstValueNames = []string{
 	"redis-budget", "disk-budget", "lease", "identity-sessions", "identity-bytes", "address-bytes",
 	"target-voters", "replace-dead-after", "spread", "sleep-after", "handler-timeout", "user-rate", "confirmed-reads",
 	"backup-to", "backup-endpoint", "backup-encrypt-to", "backup-interval", "backup-retain",
-}
-
-// nextSetting matches the comma before a further NAME=VALUE. A value may have commas too, as a list of keys has.
-var nextSetting = regexp.MustCompile(`,[a-z-]+=`)
-
-// splitSettings splits the values of --set. A variable or a configuration file joins several with commas.
-func splitSettings(values []string) (args []string) {
-	for _, v := range values {
-		for at := nextSetting.FindStringIndex(v); at != nil; at = nextSetting.FindStringIndex(v) {
-			args = append(args, v[:at[0]])
-			v = v[at[0]+1:]
-		}
-		if v != "" {
-			args = append(args, v)
-		}
-	}
-	return args
 }
 
 // applyFirstValues copies the values of --set to the fields of s.
@@ -75,6 +56,5 @@ func (s *startFlags) applyFirstValues() error {
 
 // mayFoundCluster reports whether this start may begin a new cluster.
 func (s *startFlags) mayFoundCluster() bool {
-	record, _, _ := datadir.ReadRecord(s.data)
-	return record.ClusterID == "" && (s.init || s.expect > 0) && cmp.Or(s.cell, "first") == "first"
+	return !hasNodeData(s.data) && (s.init || s.expect > 0) && cmp.Or(s.cell, "first") == "first"
 }

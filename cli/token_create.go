@@ -3,6 +3,7 @@ package cli
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"slices"
@@ -90,8 +91,7 @@ func newTokenCreateCmd(con *console) *cobra.Command {
 	return cmd
 }
 
-// chooseIssuer selects the issuer for --role, and checks the command line against it. It runs before fillFlags, so a
-// variable or a configuration file cannot turn an API token into the credential of a node or an operator.
+// chooseIssuer selects the issuer for --role, and checks the command line against it. It runs before fillFlags.
 func (c *tokenCreate) chooseIssuer(cmd *cobra.Command, args []string) error {
 	switch c.role {
 	case admin.RoleBackend, admin.RoleApp, admin.RoleDashboard:
@@ -127,6 +127,9 @@ func (c *tokenCreate) chooseIssuer(cmd *cobra.Command, args []string) error {
 func (c *tokenCreate) checkBounds(*cobra.Command, []string) error {
 	if c.nodes < 1 || c.nodes > admin.JoinTokenNodesMax || c.nodes > 1 && c.node != "" {
 		return fmt.Errorf("--nodes must be 1 to %d, and 1 with --name", admin.JoinTokenNodesMax)
+	}
+	if strings.HasSuffix(c.prefix, "*") || strings.Contains(c.prefix, ",") {
+		return errors.New("--prefix takes one prefix as plain text, without a * or a comma")
 	}
 	if limit := c.issuer.lifeMax; limit > 0 && (c.life < time.Second || c.life > limit) {
 		return fmt.Errorf("--ttl must be 1s to %v", limit)

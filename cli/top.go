@@ -8,10 +8,8 @@ import (
 	"io"
 	"maps"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
-	"unicode"
 
 	"github.com/spf13/cobra"
 
@@ -89,7 +87,7 @@ func printTop(w io.Writer, top admin.Top, req admin.TopRequest) {
 	for _, s := range top.Sessions {
 		rows = append(
 			rows,
-			[]string{formatName(s.Session), s.Node, formatInt(s.Calls), rate(s.Calls), formatDuration(s.HandlerUS), formatSize(s.Bytes)},
+			[]string{s.Session, s.Node, formatInt(s.Calls), rate(s.Calls), formatDuration(s.HandlerUS), formatSize(s.Bytes)},
 		)
 	}
 	printTable(w, "SESSION NODE CALLS CALLS/S TIME BYTES", rows)
@@ -98,7 +96,7 @@ func printTop(w io.Writer, top admin.Top, req admin.TopRequest) {
 	rows = nil
 	for _, m := range top.Methods[:min(len(top.Methods), req.Limit)] {
 		rows = append(rows, []string{
-			formatName(m.Method), m.Kind, formatInt(m.Calls), rate(m.Calls), formatInt(m.Errors),
+			m.Method, m.Kind, formatInt(m.Calls), rate(m.Calls), formatInt(m.Errors),
 			formatDuration(m.LatencyUS.P50), formatDuration(m.LatencyUS.P99), formatDuration(m.LatencyUS.Max), formatDuration(m.TotalUS),
 		})
 	}
@@ -123,14 +121,6 @@ func formatDuration(us int64) string {
 		unit *= 10
 	}
 	return (time.Duration(us) * time.Microsecond).Round(time.Duration(unit) * time.Microsecond).String()
-}
-
-// formatName quotes a name that a client has chosen if it could control the terminal.
-func formatName(name string) string {
-	if strings.ContainsFunc(name, func(r rune) bool { return !unicode.IsPrint(r) }) {
-		return strconv.Quote(name)
-	}
-	return name
 }
 
 // formatCodes formats counts by error code, such as "cancelled 2, handler_panic 1".

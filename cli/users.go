@@ -78,7 +78,7 @@ func printHeaviestUsers(ctx context.Context, con *console, a *admin.Client, time
 		return err
 	}
 	printList(con, heaviest, printTable, "USER SESSIONS BYTES", func(u admin.UserUsage) []string {
-		return []string{formatName(u.Identity), formatInt(u.Sessions), formatSize(u.Bytes)}
+		return []string{u.Identity, formatInt(u.Sessions), formatSize(u.Bytes)}
 	})
 	return nil
 }

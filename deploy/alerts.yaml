@@ -85,7 +85,7 @@ groups:
         expr: baton_scrub_repairs_total > 0
         annotations: { summary: "{{ $labels.instance }} had damaged files in its database, and has replaced them: check its disk." }
       - alert: BatonMemoryIsFull
-        expr: process_resident_memory_bytes / baton_memory_limit_bytes > 0.85
+        expr: process_resident_memory_bytes / ignoring (cell) group_right baton_memory_limit_bytes > 0.85
         for: 1m
         annotations: { summary: "{{ $labels.instance }} takes {{ $value | humanizePercentage }} of the memory of its machine or container. All nodes hold the same data and may be killed together: give them more memory, or lower the Redis budget." }
       - alert: BatonIsSlow

@@ -9,12 +9,12 @@ import (
 	"fmt"
 	"maps"
 	"net/url"
-	"path"
 	"slices"
 	"strings"
 	"unicode"
 	"unicode/utf8"
 
+	"github.com/baton-cluster/baton/internal/input"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/server/auth"
 	"github.com/baton-cluster/baton/worker/admission"
@@ -61,7 +61,7 @@ func Check(values map[string]string) (map[string]string, error) {
 		case name == wire.RuleAuth && strings.Contains(value, "-----BEGIN"):
 			values[name], err = extractPublicKeys(value)
 		default:
-			err = checkText(name, value)
+			values[name], err = normalize(name, value)
 		}
 		if err != nil {
 			return nil, wire.Errorf(wire.Code_BAD_REQUEST, "%s: %s", name, wire.AsError(err).Message)
@@ -72,12 +72,35 @@ func Check(values map[string]string) (map[string]string, error) {
 
 // extractPublicKeys returns the PEM blocks in text, without the text around them. It fails unless all are public keys.
 func extractPublicKeys(text string) (string, error) {
+	if _, err := (auth.JWT{Keys: text}).Authorize(context.Background()); err != nil {
+		return "", err
+	}
 	var keys []byte
-	for block, rest := pem.Decode([]byte(text)); block != nil; block, rest = pem.Decode(rest) {
+	blocks, err := input.PEM([]byte(text))
+	for _, block := range blocks {
 		keys = append(keys, pem.EncodeToMemory(&pem.Block{Type: block.Type, Bytes: block.Bytes})...)
 	}
-	_, err := auth.JWT{Keys: text}.Authorize(context.Background())
 	return string(keys), err
+}
+
+// normalize checks a value other than keys, and returns the form that the cluster stores.
+func normalize(name, value string) (_ string, err error) {
+	if name == wire.RuleTrustedProxies || name == wire.RuleWebOrigins {
+		list := input.List(value)
+		if len(list) == 0 {
+			return "", errors.New("the list is empty: write none")
+		}
+		for i := 0; i < len(list) && name == wire.RuleWebOrigins && value != none; i++ {
+			if list[i], err = input.Origin(list[i]); err != nil {
+				return "", err
+			}
+		}
+		value = strings.Join(list, ",")
+	}
+	if name == wire.RuleAudience && strings.ContainsAny(value[:1], `["'`) {
+		value = strings.Join(input.List(value), ",")
+	}
+	return value, checkText(name, value)
 }
 
 func checkText(name, value string) error {
@@ -92,12 +115,6 @@ func checkText(name, value string) error {
 	case name == wire.RuleTrustedProxies:
 		_, err := admission.ParseProxies(splitList(value))
 		return err
-	case name == wire.RuleWebOrigins:
-		for _, p := range splitList(value) {
-			if _, err := path.Match(p, ""); err != nil || p != "*" && p != "null" && !strings.Contains(p, "://") {
-				return fmt.Errorf("write %q as the browser sends it, for example https://app.example.com or https://*.example.com", p)
-			}
-		}
 	}
 	return nil
 }

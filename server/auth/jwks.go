@@ -74,7 +74,7 @@ func fetchJWKS(ctx context.Context, client *http.Client, url string) (*jwks, err
 func parseJWKS(keys []json.RawMessage) *jwks {
 	set := &jwks{text: keys}
 	for _, text := range keys {
-		key, err := jwkset.NewJWKFromRawJSON(text, jwkset.JWKReadOptions{Validate: jwkset.JWKValidateOptions{SkipAll: true}})
+		key, err := jwkset.NewJWKFromRawJSON(withoutCertificates(text), jwkset.JWKReadOptions{Validate: jwkset.JWKValidateOptions{SkipAll: true}})
 		if err == nil && verifiesSignatures(key) {
 			members := key.MarshalPublic()
 			set.keys = append(set.keys, verifyingKey{id: members.KID, algorithm: members.ALG.String(), key: key.Key()})
@@ -83,6 +83,15 @@ func parseJWKS(keys []json.RawMessage) *jwks {
 		}
 	}
 	return set
+}
+
+// withoutCertificates removes the member x5c of a key. Nothing uses it, and Go refuses the certificates of some issuers.
+func withoutCertificates(key json.RawMessage) json.RawMessage {
+	var members map[string]json.RawMessage
+	_ = json.Unmarshal(key, &members) // the key is then refused
+	delete(members, "x5c")
+	text, _ := json.Marshal(members)
+	return text
 }
 
 func verifiesSignatures(key jwkset.JWK) bool {

@@ -23,6 +23,7 @@ import (
 	"github.com/baton-cluster/baton/handlers"
 	"github.com/baton-cluster/baton/internal/api"
 	"github.com/baton-cluster/baton/internal/env/livefile"
+	"github.com/baton-cluster/baton/internal/input"
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
@@ -120,6 +121,10 @@ func splitAudiences(list string) (names []string) {
 // claims holds the registered claims of RFC 7519.
 type claims struct {
 	jwt.RegisteredClaims
+	// Some issuers give these claims as numbers, which the fields of RegisteredClaims would refuse.
+	Subject json.RawMessage `json:"sub"`
+	ID      json.RawMessage `json:"jti"`
+
 	text json.RawMessage // all claims, as the issuer has signed them
 }
 
@@ -205,12 +210,12 @@ func readKeys(file string) (set jwt.VerificationKeySet, err error) {
 	return parseKeys(text)
 }
 
-func parseKeys(rest []byte) (set jwt.VerificationKeySet, _ error) {
-	for {
-		var block *pem.Block
-		if block, rest = pem.Decode(rest); block == nil {
-			break
-		}
+func parseKeys(file []byte) (set jwt.VerificationKeySet, _ error) {
+	blocks, err := input.PEM(file)
+	if err != nil {
+		return set, wire.Errorf(wire.Code_BAD_REQUEST, "the token verification keys cannot be used: %w", err)
+	}
+	for _, block := range blocks {
 		key, err := publicKey(block)
 		if err != nil {
 			return set, wire.Errorf(wire.Code_BAD_REQUEST, "the token verification keys cannot be used: %w", err)

@@ -7,6 +7,7 @@ import (
 	"crypto/rand"
 	"crypto/x509"
 	"encoding/base64"
+	"encoding/json"
 	"encoding/pem"
 	"fmt"
 	"net/http"
@@ -225,5 +226,21 @@ func TestTokenForAnotherApplication(t *testing.T) {
 		if wire.CodeOf(err) != c.want {
 			t.Errorf("%+v: %v", c, err)
 		}
+	}
+}
+
+func TestSubjectMayBeANumber(t *testing.T) {
+	key := newKey(t)
+	text := token(t, key, jwt.SigningMethodES256, func(_ map[string]any, claims jwt.MapClaims) { claims["sub"], claims["jti"] = 42, 7 })
+	who, err := withKeyFile(t, JWT{Audience: "baton"}, key)(t.Context(), Request{Resume: true, Credentials: []byte(text)})
+	if who.Name != "42" {
+		t.Errorf("%+v, %v", who, err)
+	}
+}
+
+func TestKeyWithAnOddCertificate(t *testing.T) {
+	const key = `{"kty":"OKP","crv":"Ed25519","x":"11qYAYKxCrfVS_7TyWQHOg7hcvPapiMlrwIaaPcHURo","x5c":["bm9uZQ=="]}`
+	if set := parseJWKS([]json.RawMessage{[]byte(key)}); len(set.keys) != 1 {
+		t.Errorf("%+v", set)
 	}
 }

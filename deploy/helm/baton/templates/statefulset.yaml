@@ -92,7 +92,9 @@ spec:
             - --set=redis-budget={{ . }}
             {{- end }}
             {{- range $name, $value := .Values.settings }}
-            - {{ printf "--set=%s=%v" $name $value | quote }}
+            {{- /* JSON has no exponent for a large number, and no spaces in a list. */}}
+            {{- $text := kindIs "slice" $value | ternary (join "," $value) (kindIs "string" $value | ternary $value (toJson $value)) }}
+            - {{ printf "--set=%s=%s" $name (kindIs "bool" $value | ternary (empty $value | ternary "off" "on") $text) | quote }}
             {{- end }}
             - --http=0.0.0.0:7402
             {{- if .Values.allowPlaintext }}
