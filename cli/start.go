@@ -1,16 +1,20 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"io/fs"
 	"log/slog"
+	"net"
+	"net/netip"
 	"os"
 	"os/signal"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -31,7 +35,7 @@ type startFlags struct {
 	name, cell, data, userAddr, mgmtAddr        string
 	advertiseHost, advertiseUser, advertiseMgmt string
 	http, pki, zone, profile, app, logLevel     string
-	auditLog                                    string
+	auditLog, advertiseNetwork                  string
 	join, voterNames                            []string
 	init                                        bool
 	expect                                      int
@@ -167,6 +171,7 @@ func (s *startFlags) addAddressFlags(f *pflag.FlagSet) {
 		"",
 		"host that others reach this node at (default: that of --mgmt-addr, or this machine's as the nodes in --join see it)",
 	)
+	f.StringVar(&s.advertiseNetwork, "advertise-network", "", "choose that host from this interface or network, such as eth1 or 10.0.0.0/8")
 	f.StringVar(&s.advertiseUser, "advertise-user-addr", "", "whole user address, for a node behind a forwarder")
 	f.StringVar(&s.advertiseMgmt, "advertise-mgmt-addr", "", "whole management address, for a node behind a forwarder")
 }
@@ -238,6 +243,15 @@ func (s *startFlags) validate(own *handlers.Mux) (*handlers.Mux, slog.Level, err
 		if len(a.addrs) > 0 {
 			errs = append(errs, checkAddrs(a.flag, a.addrs))
 		}
+	}
+	if _, err := netip.ParsePrefix(
+		s.advertiseNetwork,
+	); err != nil &&
+		(strings.Contains(s.advertiseNetwork, "/") || net.ParseIP(s.advertiseNetwork) != nil) {
+		errs = append(errs, errors.New("--advertise-network: want the name of an interface, or a network such as 10.0.0.0/8"))
+	}
+	if s.advertiseNetwork != "" && !s.choosesHost() {
+		errs = append(errs, errors.New("--advertise-network excludes a host in --mgmt-addr, --advertise-host and --advertise-mgmt-addr"))
 	}
 	if (s.webCert == "") != (s.webKey == "") {
 		errs = append(errs, errors.New("--web-cert and --web-key must be given together"))
@@ -347,7 +361,25 @@ func (p *program) start(ctx context.Context, s startFlags) error {
 	for _, warning := range s.warnings {
 		log.Warn(warning)
 	}
-	if err = s.checkFounding(ctx, &p.console); err == nil {
+	return s.followHost(ctx, log, func(ctx context.Context, host string, serves *atomic.Bool) error {
+		return p.runNode(ctx, s, host, mux, log, func(node *server.Node) {
+			serves.Store(true)
+			go p.reloadOnHangup(ctx, node, hangups)
+		})
+	})
+}
+
+// runNode runs a node that announces the given host, and calls onOpen when it has found its cluster.
+func (p *program) runNode(
+	ctx context.Context,
+	s startFlags,
+	host string,
+	mux *handlers.Mux,
+	log *slog.Logger,
+	onOpen func(*server.Node),
+) error {
+	err := s.checkFounding(ctx, &p.console)
+	if err == nil {
 		err = obtainCertificate(ctx, &p.console, s, log)
 	}
 	if err != nil {
@@ -359,6 +391,9 @@ func (p *program) start(ctx context.Context, s startFlags) error {
 	config, err := p.buildConfig(ctx, s, mux, log)
 	if err != nil {
 		return err
+	}
+	if config.MgmtAddr == s.mgmtAddr && slices.Equal(config.Join, s.join) { // the option Configure may have changed them
+		config.AdvertiseHost = cmp.Or(config.AdvertiseHost, host)
 	}
 	flushTraces, err := s.trace.configure(ctx, &config, log)
 	if err != nil {
@@ -372,7 +407,7 @@ func (p *program) start(ctx context.Context, s startFlags) error {
 		}
 		return classifyStartError(toUsageError(err, "baton start"))
 	}
-	go p.reloadOnHangup(ctx, node, hangups)
+	onOpen(node)
 	_, err = readLocalNode(s.data)
 	isFirstStart := errors.Is(err, fs.ErrNotExist) // starts that have failed do not count
 	recordLocalNode(&p.console, s, node, log)
@@ -479,6 +514,9 @@ func (p *program) serveNode(ctx context.Context, s startFlags, node *server.Node
 		}
 		return localError{err}
 	case <-ctx.Done():
+	}
+	if context.Cause(ctx) == errHostChanged { // nobody can reach it
+		return node.Close()
 	}
 	p.console.logf("draining; a second signal stops at once")
 	return p.stopNode(node)

@@ -33,6 +33,7 @@ import (
 	"github.com/baton-cluster/baton/director"
 	"github.com/baton-cluster/baton/handlers"
 	"github.com/baton-cluster/baton/internal/env"
+	"github.com/baton-cluster/baton/internal/env/ownhost"
 	"github.com/baton-cluster/baton/internal/env/steady"
 	"github.com/baton-cluster/baton/internal/measure/tracing"
 	"github.com/baton-cluster/baton/internal/wire"
@@ -333,7 +334,7 @@ func (c *Config) setDefaults() {
 	if c.AdvertiseHost == "" {
 		c.AdvertiseHost, _, _ = net.SplitHostPort(c.MgmtAddr)
 		if listensOnAll(c.MgmtAddr) {
-			c.AdvertiseHost = detectOwnHost(c.Join)
+			c.AdvertiseHost = cmp.Or(ownhost.Choose(ownhost.Hints{Join: c.Join}), ownhost.Loopback)
 		}
 	}
 	if c.Version == "" {

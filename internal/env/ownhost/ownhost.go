@@ -1,0 +1,112 @@
+// Package ownhost chooses the address that a node announces if the operator has named none.
+package ownhost
+
+import (
+	"context"
+	"net"
+	"net/netip"
+	"slices"
+	"time"
+)
+
+// lookupTimeout bounds the DNS lookups of one choice.
+const lookupTimeout = 2 * time.Second
+
+// Loopback is the choice of a machine that has no network.
+const Loopback = "127.0.0.1"
+
+// Hints is what is known about the network of a node's cluster. All fields are optional.
+type Hints struct {
+	// Network is the name of an interface, or a network such as 10.0.0.0/8. No other address is chosen.
+	Network string
+	// Former is the host under which the node has last served.
+	Former string
+	// Join has addresses of other nodes.
+	Join []string
+}
+
+// address is one address of an interface, with its network.
+type address struct {
+	netip.Prefix
+	device string
+}
+
+// machine is the part of the operating system that a choice depends on.
+type machine struct {
+	addresses []address
+	// sourceFor returns the address from which the machine sends to HOST:PORT, or the zero value if there is no route.
+	sourceFor func(addr string) netip.Addr
+}
+
+// Choose returns the host that this machine should announce. It returns "" if the node must wait for its network.
+func Choose(h Hints) string {
+	ctx, cancel := context.WithTimeout(context.Background(), lookupTimeout)
+	defer cancel()
+	return h.choose(machine{listAddresses(), func(addr string) netip.Addr { return sourceFor(ctx, addr) }})
+}
+
+// IsOwn reports whether this machine has an address.
+func IsOwn(host string) bool {
+	return slices.ContainsFunc(listAddresses(), func(a address) bool { return a.Addr().String() == host })
+}
+
+// choose prefers the former address, and then its network. Next is the address from which the machine reaches the nodes in
+// Join, that of the default route, and any other. Loopback is chosen only for a node that has known no other machine.
+func (h Hints) choose(m machine) string {
+	network, _ := netip.ParsePrefix(h.Network)
+	own := slices.DeleteFunc(m.addresses, func(a address) bool {
+		if h.Network != "" {
+			return a.device != h.Network && !network.Contains(a.Addr()) || a.Addr().IsLinkLocalUnicast()
+		}
+		return !a.Addr().IsGlobalUnicast()
+	})
+	former, _ := netip.ParseAddr(h.Former)
+	var routed []netip.Addr
+	for _, addr := range h.Join {
+		routed = append(routed, m.sourceFor(addr))
+	}
+	isLocalCluster := h.Network == "" && slices.ContainsFunc(routed, netip.Addr.IsLoopback) &&
+		!slices.ContainsFunc(routed, netip.Addr.IsGlobalUnicast) && !former.IsGlobalUnicast()
+	if isLocalCluster {
+		return routed[slices.IndexFunc(routed, netip.Addr.IsLoopback)].String()
+	}
+	defaultRoute := m.sourceFor("192.0.2.1:9") // this address is reserved for documentation
+	for _, isPreferred := range []func(address) bool{
+		func(a address) bool { return a.Addr() == former },
+		func(a address) bool { return a.Contains(former) },
+		func(a address) bool { return slices.Contains(routed, a.Addr()) },
+		func(a address) bool { return a.Addr() == defaultRoute },
+		func(address) bool { return true },
+	} {
+		if i := slices.IndexFunc(own, isPreferred); i >= 0 {
+			return own[i].Addr().String()
+		}
+	}
+	if h.Network != "" || len(h.Join) > 0 || former.IsGlobalUnicast() {
+		return ""
+	}
+	return Loopback
+}
+
+func listAddresses() (all []address) {
+	interfaces, _ := net.Interfaces() // the node then waits
+	for _, device := range interfaces {
+		addrs, _ := device.Addrs()
+		for _, a := range addrs {
+			if prefix, err := netip.ParsePrefix(a.String()); err == nil && device.Flags&net.FlagUp != 0 {
+				all = append(all, address{prefix, device.Name})
+			}
+		}
+	}
+	return all
+}
+
+// sourceFor sends nothing.
+func sourceFor(ctx context.Context, addr string) netip.Addr {
+	c, err := new(net.Dialer).DialContext(ctx, "udp", addr)
+	if err != nil {
+		return netip.Addr{}
+	}
+	defer c.Close()
+	return c.LocalAddr().(*net.UDPAddr).AddrPort().Addr().Unmap()
+}

@@ -1,0 +1,54 @@
+package ownhost
+
+import (
+	"net/netip"
+	"strings"
+	"testing"
+)
+
+// newMachine takes addresses such as "eth0 10.0.0.1/24". The default route leaves by the last.
+func newMachine(addresses ...string) machine {
+	var m machine
+	for _, a := range append([]string{"lo 127.0.0.1/8"}, addresses...) {
+		device, prefix, _ := strings.Cut(a, " ")
+		m.addresses = append(m.addresses, address{netip.MustParsePrefix(prefix), device})
+	}
+	all := append([]address{}, m.addresses...)
+	m.sourceFor = func(addr string) (source netip.Addr) {
+		to, err := netip.ParseAddrPort(addr)
+		for i, a := range all {
+			if err == nil && (a.Contains(to.Addr()) || i > 0 && i == len(all)-1) {
+				return a.Addr()
+			}
+		}
+		return source
+	}
+	return m
+}
+
+func TestChoice(t *testing.T) {
+	const private, public, docker = "eth1 10.0.0.5/24", "eth0 198.51.100.7/24", "docker0 172.17.0.1/16"
+	join := []string{"10.0.0.1:7401"}
+	for what, c := range map[string]struct {
+		Hints
+		machine machine
+		want    string
+	}{
+		"the default route":         {Hints{}, newMachine(docker, public), "198.51.100.7"},
+		"the route to the others":   {Hints{Join: join}, newMachine(private, public), "10.0.0.5"},
+		"the network that worked":   {Hints{Former: "10.0.0.9"}, newMachine(private, public), "10.0.0.5"},
+		"the address that worked":   {Hints{Former: "10.0.0.6"}, newMachine(private, "eth1 10.0.0.6/24", public), "10.0.0.6"},
+		"an interface":              {Hints{Network: "eth1", Former: "198.51.100.7"}, newMachine(private, public), "10.0.0.5"},
+		"a network":                 {Hints{Network: "10.0.0.0/8"}, newMachine(private, public), "10.0.0.5"},
+		"a network that is missing": {Hints{Network: "10.0.0.0/8"}, newMachine(public), ""},
+		"a late network":            {Hints{Join: join}, newMachine("eth0 fe80::1/64"), ""},
+		"a name that is unknown":    {Hints{Join: []string{"n1:7401"}}, newMachine(), ""},
+		"a first node's late one":   {Hints{Former: "10.0.0.5"}, newMachine(), ""},
+		"a machine without any":     {Hints{}, newMachine(), Loopback},
+		"a cluster on one machine":  {Hints{Join: []string{"127.0.0.1:7401"}}, newMachine(public), Loopback},
+	} {
+		if got := c.choose(c.machine); got != c.want {
+			t.Errorf("%s: got %q, want %q", what, got, c.want)
+		}
+	}
+}
