@@ -302,6 +302,11 @@ func (f *cellFinder) serveAddCell(ctx context.Context, req *wire.AddCell) (*wire
 	if f.name != "" || c.group.LeaderTerm() == nil {
 		return nil, group.ErrNotLeader("")
 	}
+	hasAddress := false
+	c.fsm.View(func(st *state.Reader) { hasAddress = st.Worker(c.cfg.ID) != nil })
+	if !hasAddress { // the new cell's roster would have no address of this cell, and neither could reach the other
+		return nil, wire.Errorf(wire.Code_UNAVAILABLE, "the leader of the first cell has not registered yet")
+	}
 	results, err := c.ProposeWait(ctx, &wire.Command{Kind: &wire.Command_AddCell{AddCell: req}})
 	if err != nil {
 		return nil, err

@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -388,6 +389,34 @@ func TestDeadNameIsReplaced(t *testing.T) {
 		got := replacement.c.Servers()
 		return len(got) == 3 && !slices.ContainsFunc(got, func(s Server) bool { return s.ID == victim.id.ID || !s.Voter })
 	})
+
+	// The victim returns while its replacement is down.
+	_, err := replacement.c.ProposeWait(testCtx(t), &wire.Command{Kind: &wire.Command_RegisterWorker{RegisterWorker: &wire.RegisterWorker{
+		Id: replacement.id.ID, Name: victim.name, Nonce: []byte("0123456789abcdef"), Endpoint: &wire.Endpoint{Host: "127.0.0.1"},
+	}}})
+	rig.Must(t, err)
+	replacement.close()
+	dead.Store(replacement.id.ID)
+	leader, _ := leaderOf(t, slices.DeleteFunc(slices.Clone(nodes), func(n *testNode) bool { return n == victim }))
+	rig.Eventually(
+		t,
+		"the leader knows the replacement",
+		func() bool { return leader.c.hasName(Server{ID: replacement.id.ID}, victim.name) },
+	)
+	err = leader.c.removeReplacedServer(testCtx(t), &wire.JoinReq{Node: victim.id.ID, Name: victim.name, Addr: victim.addr})
+	if wire.CodeOf(err) != wire.Code_NAME_IN_USE || len(leader.c.Servers()) != 3 {
+		t.Errorf("the victim's join returns %v, and leaves the servers %v", err, leader.c.Servers())
+	}
+}
+
+// A new cell learns the addresses of the first from its registered nodes.
+func TestNoCellIsAddedBeforeTheLeaderHasRegistered(t *testing.T) {
+	t.Parallel()
+	finder := cellFinder{c: newCluster(t, 1, nil)[0].c}
+	_, err := finder.serveAddCell(testCtx(t), &wire.AddCell{Name: "b", LogId: []byte("0123456789abcdef")})
+	if wire.CodeOf(err) != wire.Code_UNAVAILABLE || !strings.Contains(err.Error(), "registered") {
+		t.Error(err)
+	}
 }
 
 // TestAddressChange: a server that comes back at another address is found.

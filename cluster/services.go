@@ -210,7 +210,7 @@ func (c *Cluster) checkIDReuse(req *wire.JoinReq) error {
 // removeReplacedServer removes from the Raft configuration each server whose place the joining node takes, as when a
 // machine returns with a wiped disk and thus a new id. That is a server with the same address that has not moved
 // elsewhere, or a dead server with the same name. It fails with NAME_IN_USE if the name belongs to a node that may be
-// alive, or to a node of another cell. The caller holds the lock on changes of the servers.
+// alive, or to a node of another cell. A node that was a member before takes no name back. The caller holds the lock on changes of the servers.
 func (c *Cluster) removeReplacedServer(ctx context.Context, req *wire.JoinReq) error {
 	var foreign []string
 	c.fsm.View(func(st *state.Reader) { foreign = foreignNodeNames(st.Cells()) })
@@ -220,6 +220,11 @@ func (c *Cluster) removeReplacedServer(ctx context.Context, req *wire.JoinReq) e
 	for _, s := range c.Servers() {
 		if s.ID == req.GetNode() {
 			continue
+		}
+		if !req.GetFresh() && c.hasName(s, req.GetName()) {
+			return wire.Errorf(wire.Code_NAME_IN_USE,
+				"node %s at %s has replaced this one as %q: delete this node's data directory, and start it with another name",
+				s.ID, s.Addr, req.GetName())
 		}
 		gone := s.Addr == req.GetAddr() && !c.isAliveElsewhere(s, s.Addr) // another node answers there now
 		if !gone {
@@ -247,6 +252,11 @@ func (c *Cluster) removeReplacedServer(ctx context.Context, req *wire.JoinReq) e
 		}
 	}
 	return nil
+}
+
+func (c *Cluster) hasName(s Server, name string) (has bool) {
+	c.fsm.View(func(st *state.Reader) { has = st.Worker(s.ID).GetName() == name })
+	return has
 }
 
 // resolveServerName returns the name of the server s, or "" if it is unknown, and whether s itself has responded with
