@@ -35,6 +35,13 @@ func (r leasedReads) ReadAtOnce(req *wire.UnownedReq) *wire.UnownedResp {
 	return r.n.worker.NodeCalls().ReadAtOnce(req)
 }
 
+func (r leasedReads) readConfirmed(req *wire.UnownedReq) *wire.UnownedResp {
+	if req.GetLogin() != nil {
+		return r.n.logins.ReadConfirmed(req)
+	}
+	return r.n.worker.NodeCalls().ReadConfirmed(req)
+}
+
 func (r leasedReads) MayBeLeased(req *wire.UnownedReq) (may bool) {
 	r.n.cluster.FSM().View(func(st *state.Reader) {
 		_, isHere := st.Cells().CellOf(req.GetSession())
@@ -62,9 +69,11 @@ func (r leasedReads) ReadTogether(ctx context.Context, reqs []*wire.UnownedReq) 
 	return resp.GetAnswers()
 }
 
-// serve answers what the leader can read under its lease, which it first renews if that has run out.
+// serve answers what the leader can read under its lease, which it first renews if that has run out. Between distant nodes the
+// new lease has run out too when the confirmation arrives. That still holds for these reads, because it has begun after them.
 func (r leasedReads) serve(ctx context.Context, req *wire.UnownedReadsReq) (*wire.UnownedReadsResp, error) {
-	if r.n.cluster.IsLeader() && !r.n.cluster.Keyspace().HasLease() {
+	isConfirmed := r.n.cluster.IsLeader() && !r.n.cluster.Keyspace().HasLease()
+	if isConfirmed {
 		if err := r.n.worker.Router().CatchUpPassively(ctx); err != nil {
 			return nil, err
 		}
@@ -72,6 +81,9 @@ func (r leasedReads) serve(ctx context.Context, req *wire.UnownedReadsReq) (*wir
 	resp, bytes := &wire.UnownedReadsResp{}, 0
 	for _, read := range req.GetReads() {
 		answer := r.ReadAtOnce(read)
+		if answer == nil && isConfirmed {
+			answer = r.readConfirmed(read)
+		}
 		if answer == nil {
 			answer = &wire.UnownedResp{}
 		}

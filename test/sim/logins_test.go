@@ -68,6 +68,28 @@ func TestDeposedLeaderReadsNoLogin(t *testing.T) {
 	})
 }
 
+// Between distant nodes the leader's lease ends before it is confirmed. A read then costs one hop and one confirmation.
+func TestDistantReadTakesTwoRoundTrips(t *testing.T) {
+	const roundTrip = 60 * time.Millisecond
+	sceneOf(t, lightLAN, func(s *stage) {
+		web := s.openSite(s.newBackEnd(s.admin), s.followers()[0])
+		defer web.client.Close()
+		web.save(backend.Save{NewCookie: "cookie", User: "ada", Value: []byte("1")})
+		web.valueOf("cookie")
+		for _, from := range s.machines {
+			for _, to := range s.machines {
+				s.net.shape(from.ip, to.ip, withDelay(roundTrip/2))
+			}
+		}
+		time.Sleep(time.Second)
+		began := time.Now() // the time is simulated
+		if value, trips := web.valueOf("cookie"), time.Since(began)/roundTrip; value != "1" || trips != 2 {
+			s.violation("the read has returned %q after %d round trips", value, trips)
+		}
+		s.net.heal()
+	})
+}
+
 // U3: a follower applies a write and the session's wake before the leader does, and answers as its owner.
 func TestLaggingLeaderReadsNoPendingSession(t *testing.T) {
 	const lag = 400 * time.Millisecond

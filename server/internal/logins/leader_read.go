@@ -59,6 +59,20 @@ func (s *Service) readUnderLease(req *wire.UnownedReq) *wire.UnownedResp {
 	return a.login.respond(req.GetLogin(), nowUS)
 }
 
+// ReadConfirmed is ReadAsLeader without the lease. The caller must have caught up with the log after the request has arrived.
+func (s *Service) ReadConfirmed(req *wire.UnownedReq) *wire.UnownedResp {
+	if req.GetLogin().GetChange() != nil || !s.hasValidToken(req) {
+		return nil
+	}
+	var login loginState
+	nowUS := s.cfg.LogTime()
+	s.cfg.View(func(st *state.Reader) { login = loadLogin(st, req.GetSession(), nowUS) })
+	if s.mustNoteUse(&login, req.GetLogin(), nowUS) {
+		return nil
+	}
+	return s.sign(login.respond(req.GetLogin(), nowUS))
+}
+
 func (s *Service) hasValidToken(req *wire.UnownedReq) (isValid bool) {
 	s.cfg.View(func(st *state.Reader) {
 		isValid = st.APITokenByHash(req.GetCall().GetCaller().GetTokenHash()) != nil && st.Cells().CheckServing() == nil

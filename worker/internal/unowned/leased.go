@@ -22,6 +22,14 @@ func (s *Server) ReadAtOnce(req *wire.UnownedReq) *wire.UnownedResp {
 	return s.readKeysAtOnce(req, stamp)
 }
 
+// ReadConfirmed is ReadAtOnce without the lease. The caller must have caught up with the log after the request has arrived (U2).
+func (s *Server) ReadConfirmed(req *wire.UnownedReq) *wire.UnownedResp {
+	if !kv.IsRead(req.GetCall().GetMethod()) || !s.Accepts(req) || !s.hasValidToken(req) {
+		return nil
+	}
+	return s.readKeysAtOnce(req, answers.Stamp{}) // no answer is remembered under that stamp
+}
+
 // catchUp returns when the replica has the latest state of a session, unless that is awake.
 func (cfg *Config) catchUp(ctx context.Context, session string) error {
 	if cfg.Stamp != nil {
@@ -63,7 +71,7 @@ func (s *Server) readKeysAtOnce(req *wire.UnownedReq, stamp answers.Stamp) *wire
 		return nil
 	}
 	resp := a.query()
-	if method == kv.MethodAll && resp.GetReply().GetCode() == wire.Code_OK {
+	if method == kv.MethodAll && resp.GetReply().GetCode() == wire.Code_OK && stamp != (answers.Stamp{}) {
 		all := &allKeys{resp.Reply.Payload, a.session.lastPush}
 		s.cfg.Answers.Remember(id, answers.Answer{Stamp: stamp, UntilUS: a.session.quietUntilUS, Value: all, Bytes: cap(all.payload)})
 	}
