@@ -35,6 +35,7 @@ func TestOpensOfABackEnd(t *testing.T) {
 	// An identity must be the opener.
 	backEnd.expect("201", `PUT cart:ada {"identity":"eve"}`)
 	backEnd.expect("409 session_exists", `PUT cart:ada {"identity":"ada"}`)
+	backEnd.expect("400 bad_request", "PUT cart:ada/keys/card?open&identity=ada 1")
 	backEnd.expect("200", `PUT cart:ada {"identity":"eve"}`)
 
 	// An app's session stays closed to keys without its token.
