@@ -330,7 +330,7 @@ func printOperatorActs(w io.Writer, e admin.Explanation) {
 			w,
 			"%s: %s by %s, %d times, without the secret; last at %s\n",
 			c.Act,
-			cmp.Or(c.Detail, e.ID),
+			quoteUnlessPrintable(cmp.Or(c.Detail, e.ID)),
 			c.By,
 			c.Times,
 			c.At.Format(time.RFC3339),
