@@ -20,9 +20,13 @@ type place struct {
 
 // partialReads keeps a handler from moving a stored struct without the fields that its build does not declare (P2).
 type partialReads struct {
-	mu     sync.Mutex
+	mu    sync.Mutex
+	found *partialValues // nil until the first such value is read
+}
+
+type partialValues struct {
 	values map[place]*codec.Partial
-	writes []codec.Write // since the first partial read
+	writes []codec.Write // since the first was read
 }
 
 // noteRead is called with each value that is decoded as a T.
@@ -38,18 +42,18 @@ func noteRead[T any](from Source, at place, c codec.Codec, value []byte) {
 	r := &tx.partial
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.values == nil {
-		r.values = map[place]*codec.Partial{}
+	if r.found == nil {
+		r.found = &partialValues{values: map[place]*codec.Partial{}}
 	}
-	r.values[at] = cmp.Or(r.values[at], p)
+	r.found.values[at] = cmp.Or(r.found.values[at], p)
 }
 
 // noteWrite is called with each value that the handler stores or sends.
 func (r *partialReads) noteWrite(former, value []byte) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if len(r.values) > 0 {
-		r.writes = append(r.writes, codec.Write{Former: former, Value: bytes.Clone(value)})
+	if r.found != nil {
+		r.found.writes = append(r.found.writes, codec.Write{Former: former, Value: bytes.Clone(value)})
 	}
 }
 
@@ -57,15 +61,17 @@ func (r *partialReads) noteWrite(former, value []byte) {
 func (r *partialReads) forget(at place) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	delete(r.values, at)
+	if r.found != nil {
+		delete(r.found.values, at)
+	}
 }
 
 // checkMoves is called after the handler.
 func (tx *Tx) checkMoves() error {
-	r := &tx.partial
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if len(r.writes) == 0 {
+	tx.partial.mu.Lock()
+	defer tx.partial.mu.Unlock()
+	r := tx.partial.found
+	if r == nil || len(r.writes) == 0 {
 		return nil
 	}
 	byName := func(a, b place) int {
