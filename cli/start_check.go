@@ -33,7 +33,8 @@ func (p *program) checkStart(flags *pflag.FlagSet, s *startFlags) error {
 		if f.Changed {
 			source = cmp.Or(p.configured[f.Name].source, "flag")
 		}
-		switch text := f.Value.String(); {
+		text := f.Value.String()
+		switch {
 		case f.Hidden, !isConfigurable("baton start", f), f.Name == "json", f.Name == "quiet":
 		case f.Name == "set":
 			for _, arg := range splitSettings(s.firstValues) {
@@ -51,7 +52,13 @@ func (p *program) checkStart(flags *pflag.FlagSet, s *startFlags) error {
 			values = append(values, checkedValue{strings.ToLower(strings.ReplaceAll(name, "_", "-"))[len("baton-"):], "(secret)", name})
 		}
 	}
-	printList(&p.console, values, printTable, "NAME SOURCE VALUE", func(v checkedValue) []string { return []string{v.Name, v.Source, v.Value} })
+	printList(
+		&p.console,
+		values,
+		printTable,
+		"NAME SOURCE VALUE",
+		func(v checkedValue) []string { return []string{v.Name, v.Source, v.Value} },
+	)
 	for _, name := range p.unknown {
 		s.warnings = append(s.warnings, "the variable "+name+" matches no flag")
 	}

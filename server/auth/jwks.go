@@ -74,7 +74,10 @@ func fetchJWKS(ctx context.Context, client *http.Client, url string) (*jwks, err
 func parseJWKS(keys []json.RawMessage) *jwks {
 	set := &jwks{text: keys}
 	for _, text := range keys {
-		key, err := jwkset.NewJWKFromRawJSON(withoutCertificates(text), jwkset.JWKReadOptions{Validate: jwkset.JWKValidateOptions{SkipAll: true}})
+		key, err := jwkset.NewJWKFromRawJSON(
+			withoutCertificates(text),
+			jwkset.JWKReadOptions{Validate: jwkset.JWKValidateOptions{SkipAll: true}},
+		)
 		if err == nil && verifiesSignatures(key) {
 			members := key.MarshalPublic()
 			set.keys = append(set.keys, verifyingKey{id: members.KID, algorithm: members.ALG.String(), key: key.Key()})

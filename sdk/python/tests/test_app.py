@@ -188,7 +188,9 @@ async def test_authorize_names_the_fields_that_it_has_read():
 
     @s.authorize
     async def admit(request):
-        return "call" if request.user in (request.state.guests if request.user == "bob" else str(request.state)) else None
+        return (
+            "call" if request.user in (request.state.guests if request.user == "bob" else str(request.state)) else None
+        )
 
     async with connected(s) as peer:
         for user, fields in [("bob", ["guests"]), ("eve", ["*"])]:

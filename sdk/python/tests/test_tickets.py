@@ -2,9 +2,8 @@ import base64
 import json
 from pathlib import Path
 
-import pytest
-
 import baton
+import pytest
 
 SECRETS = json.loads((Path(__file__).parents[3] / "docs" / "protocol.json").read_text(encoding="utf-8"))["secrets"]
 
