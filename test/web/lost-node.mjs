@@ -40,6 +40,7 @@ async function startNodes(checkout) {
   for (const name of names) await baton(`pki issue ${env.BATON_PKI} --name ${name} --host ${hostOf(name)}`)
   const hasFlags = (await baton('start --help')).includes('--auth-audience') // an earlier build
   const access = hasFlags ? '--auth anyone --web-origin *' : '--set auth=anyone,web-origins=*'
+  env.BATON_ALLOW_PLAINTEXT = 'true' // an earlier build lacks the flag
   const nodes = names.map(name => {
     const command = `netns exec ${name} ${bin} start --name ${name} --data ${dir}/${name} --profile lan
       --user-addr ${hostOf(name)}:7400 --mgmt-addr ${hostOf(name)}:7401 --join ${env.BATON_ADDR} --bootstrap-expect 3

@@ -29,7 +29,7 @@ async function baton({ web, servers }, { redisPort }) {
     const node = ['--name', server.name, '--data', `${server.dir}/data`, '--join', all(7401), '--bootstrap-expect', 3]
     const ports = ['--user-addr', `${server.ip}:7400`, '--mgmt-addr', `${server.ip}:7401`]
     const gateway = redisPort ? ['--redis', `${server.ip}:6379`] : ['--web']
-    server.start('store', [BATON, 'start', ...node, ...ports, ...gateway])
+    server.start('store', [BATON, 'start', ...node, ...ports, ...gateway, '--allow-plaintext'])
   }
 
   const leader = () =>

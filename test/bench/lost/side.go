@@ -37,7 +37,7 @@ func (s *side) start(ctx context.Context, dir string, wrapper []string) error {
 	}
 	s.cluster = &nodes.Cluster{Cluster: c}
 	c.EnableWeb()
-	c.AddFlags("--set=spread=off")
+	c.AddFlags("--set=spread=off", "--set=trusted-proxies=192.0.2.1") // any build then serves other machines without TLS
 	c.SetProfile("lan")
 	c.SetLogLevel("info")
 	s.machines = map[*localcluster.Node]machine{}

@@ -106,7 +106,7 @@ func parse(args []string, s *switches, out io.Writer) (cfg server.Config, socket
 		return handlers.Identity{Name: string(r.Credentials)}, nil
 	}
 	if cfg.Redis.Addr != "" {
-		cfg.Redis.Password = control.RedisPassword
+		cfg.Redis.Password, cfg.AllowPlaintext = control.RedisPassword, true
 	}
 	cfg.HoldNotice = func(n server.DeathNotice) { hold(n, control.Notices(socket)) }
 	cfg.ReplaceDeadAfter, cfg.SleepAfter = replaceDeadAfter, control.SleepAfter
