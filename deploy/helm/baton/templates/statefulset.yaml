@@ -1,7 +1,3 @@
-{{- $hasPlainWeb := and .Values.web.enabled (not .Values.web.tlsSecret) (not (index .Values.settings "trusted-proxies")) }}
-{{- if and (or $hasPlainWeb (include "baton.redisSecret" .)) (not .Values.allowPlaintext) }}
-{{- fail "the web port or the Redis port would have no TLS: set allowPlaintext=true if you trust the network between pods, or set web.tlsSecret" }}
-{{- end }}
 {{- if lt (int .Values.replicas) (int .Values.voters) }}
 {{- fail "replicas must be at least voters" }}
 {{- end }}
