@@ -27,7 +27,7 @@ func TestStricterDefaultsBeginWithFinalize(t *testing.T) {
 	c := prepareCluster(ctx, t, former)
 	c.EnableWeb()
 	open := c.Nodes[0] // it listens at all addresses, as a node does by default
-	open.Args[slices.Index(open.Args, open.User)] = strings.TrimPrefix(open.User, localcluster.Host)
+	open.Args[slices.Index(open.Args, open.User)] = strings.Replace(open.User, localcluster.Host, "0.0.0.0", 1)
 	open.Args = append(open.Args, "--advertise-host", localcluster.Host)
 	rig.Must(t, c.Run(ctx))
 
