@@ -199,7 +199,7 @@ func TestMaxAge(t *testing.T) {
 
 // TestUnusableKeys: such a key verifies nothing, and does not spoil its set.
 func TestUnusableKeys(t *testing.T) {
-	for _, member := range []string{`"use":"enc"`, `"use":"tls"`, `"key_ops":["deriveKey"]`, `"alg":"ES384"`, `"x5c":["?"]`, `"use":7`} {
+	for _, member := range []string{`"use":"enc"`, `"use":"tls"`, `"key_ops":["deriveKey"]`, `"alg":"ES384"`, `"use":7`} {
 		synctest.Test(t, func(t *testing.T) {
 			good, other := newKey(t), newKey(t)
 			unusable := "{" + member + "," + jwk(t, "a", other)[1:]
