@@ -209,7 +209,7 @@ func TestFirstStart(t *testing.T) {
 		t.Errorf("the node has printed %s", nextField(t, out, "join_command"))
 	}
 
-	out, stop = m.start(t, flags...)
+	out, _ = m.start(t, flags...)
 	nextField(t, out, "mgmt_addr")
 	m.expect(t, exitOK, "status --wait-healthy 60s --nodes 1", "target-voters=1")
 	m.expect(t, exitOK, "settings set target-voters=1")

@@ -13,8 +13,8 @@ import (
 )
 
 // pathFlags names the flags whose values are paths.
-var pathFlags = strings.Fields(`audit-log backup-key-file baton clone config data dir join-token-file ledger nodes-ca out page pki
-	redis-password-file redis-tls-cert redis-tls-key redis-users secret-file web-cert web-key web-page`)
+var pathFlags = strings.Fields(`audit-log backup-key-file clone config data dir join-token-file ledger nodes-ca out page pki
+	redis-password-file redis-tls-cert redis-tls-key redis-users secret-file web-cert web-key web-page baton`)
 
 // typedValue is a flag's value that first brings its text into the form that the inner value reads.
 type typedValue struct {

@@ -101,7 +101,7 @@ func TestRolesLimitCommands(t *testing.T) {
 		operator.expect(t, exitRefused, "token create eve --role admin", "ca.key")
 	}
 
-	with("BATON_ROLE", "admin").expect(t, exitRefused, "token create eve")
+	with("BATON_ROLE", "admin").expect(t, exitOK, "token create eve --json", `"role":"backend"`)
 	with("BATON_KIND", "operator").expect(t, exitRefused, "token revoke backup")
 	m.expect(t, exitRefused, "token revoke --kind operator "+strings.Repeat("00", 16), "no operator has")
 	m.expect(t, exitUsage, "token revoke backup --force")

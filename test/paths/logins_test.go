@@ -144,6 +144,6 @@ func unauthorized(p *path) {
 	p.checkRefusalsAreFree(func() {
 		p.checkCallRefused("an unauthorized user", eve.session(id, nil), "permission_denied")
 	}, func() {
-		p.checkCallRefused("a user who may not open the id", eve.session(p.id("doc-ada"), nil), "unknown_session")
+		p.checkCallRefused("a user who may not open the id", eve.session(p.id("doc"), nil), "unknown_session")
 	})
 }
