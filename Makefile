@@ -4,7 +4,7 @@ GO       ?= go
 MODULES  := . $(patsubst %/go.mod,%,$(wildcard tools/go.mod test/*/go.mod test/*/*/go.mod))
 PROTOS   := wire/code.proto wire/log.proto wire/client.proto wire/peer.proto wire/cell.proto wire/gateway.proto wire/keys.proto
 VERSION  ?=
-CROSS    ?= cross
+APART    ?= cross check-seeds
 
 # With cgo, pebble would compile C. Only the race detector needs it.
 export CGO_ENABLED = 0
@@ -105,7 +105,7 @@ race: ## the worker under the race detector
 # These suites often leave a processor idle. They run one at a time.
 WAITING = test-python-quick test-sdk check-web test-all race
 # These have no deadlines in real time. They run beside WAITING at a low priority.
-COMPUTING = vet fmt-check lint $(CROSS) check-sim
+COMPUTING = vet fmt-check lint $(APART) check-sim
 
 # run_parts runs targets one after another, and prints a table of their results and times.
 run_parts = MAKE='$(MAKE)' test/parts.sh $(foreach part,$(1),'$(part) $($(part).needs)')

@@ -38,7 +38,7 @@ jobs:
         with:
           go-version-file: go.mod
           cache-dependency-path: '**/go.sum'
-      - run: make cross
+      - run: make cross check-seeds
 
   # make soak, a long search and each part of make extended are jobs of their own. All jobs of a run check out the same commit.
   soak-suites:

@@ -155,7 +155,7 @@ func TestSim(t *testing.T) {
 		}
 		t.Run(name, func(t *testing.T) {
 			if testing.Short() && os.Getenv(envSeeds) == "" {
-				t.Skip("make check-sim runs it")
+				t.Skip("make check-seeds runs it")
 			}
 			if os.Getenv(envSeeds) == "" {
 				for _, seed := range parseSeeds(t, seedDefault) {

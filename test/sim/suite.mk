@@ -25,9 +25,12 @@ sim-tables: ## all rows of the simulation's tables: blocked, lossy and slow link
 sim-scale: ## idle cost and roster traffic of simulated clusters of CELLS=1,3,10,30 cells; minutes
 	BATON_SIM_CELLS=$(CELLS) $(SIMTEST) -v -run TestCellsAtScale ./test/sim
 
-.PHONY: check-sim
-check-sim: export BATON_SIM_SEEDS = 1
-check-sim: ## the simulation's short tests, and one fixed seed of its random faults and of a cell's restore
+.PHONY: check-seeds
+check-seeds: export BATON_SIM_SEEDS = 1
+check-seeds: ## one fixed seed of the simulation's random faults, and of a cell's restore
 	BATON_SIM_GRADE=light BATON_SIM_HOURS=0.1 $(SIMTEST) -run '^Test(Seed|CellIsRestored)$$' ./test/sim
 	BATON_SIM_GRADE=whole BATON_SIM_HOURS=0.025 $(SIMTEST) -run '^TestSeed$$' ./test/sim
+
+.PHONY: check-sim
+check-sim: ## the simulation's short tests
 	BATON_SIM_SEEDS= $(SIMTEST) -short -skip '$(SIM_TABLES)' ./test/sim
