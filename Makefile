@@ -114,7 +114,7 @@ run_parts = MAKE='$(MAKE)' test/parts.sh $(foreach part,$(1),'$(part) $($(part).
 check: generate-check ## before a change lands: also real nodes, simulations, races, SDKs; 16 minutes
 	$(MAKE) --no-print-directory -j2 build sdk python-tools-if-possible
 	$(MAKE) --no-print-directory -j2 check-waiting check-computing
-	@+$(call run_parts,$(filter-out $(WAITING) $(COMPUTING),$(CHECK)))
+	@+$(call run_parts,$(filter-out $(WAITING) $(COMPUTING) check-seeds,$(CHECK)))
 
 .PHONY: check-waiting check-computing
 check-waiting:

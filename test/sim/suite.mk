@@ -1,4 +1,4 @@
-CHECK += check-sim
+CHECK += check-sim check-seeds
 BENCHMARKS += sim-scale
 
 CELLS ?= 1,3,10,30
