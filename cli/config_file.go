@@ -16,7 +16,7 @@ import (
 // configured is the value of a flag in a variable or in the configuration file.
 type configured struct {
 	text string
-	// former is what release 0.7 has made of it, under which a node may have its directory, its name or its cell.
+	// former is the value as release 0.7 read it, such as 8 for 010. A node that has started with that reading keeps it.
 	former string
 	source string
 }

@@ -29,7 +29,7 @@ type console struct {
 	// command line, which cobra reports in the same way.
 	ran  bool
 	logs bool // Stderr carries a server's log
-	// isWatched is set if a server's Stdout is a terminal, and so no log.
+	// isWatched is set if a server's Stdout is a terminal. Otherwise it may be a log, which must get no credential.
 	isWatched bool
 }
 

@@ -30,7 +30,7 @@ func (v typedValue) Set(text string) error {
 	return v.Value.Set(text)
 }
 
-// typeFlags has the flags of a command and its subcommands read by the parsers of the package input.
+// typeFlags makes the flags of a command, and of all its subcommands, parse their values with the package input.
 func typeFlags(cmd *cobra.Command) {
 	typeFlag := func(f *pflag.Flag) {
 		_, isTyped := f.Value.(typedValue)

@@ -76,7 +76,7 @@ func defaultDataDir(con *console) string {
 }
 
 // applyDefaults fills in the flags whose defaults depend on the machine or on other flags.
-// A node keeps the name and the cell under which it has run, even if their text is now read in another way.
+// Release 0.7 read a value such as 010 in the configuration file as 8. A node that has run under such a name or cell keeps it.
 func (s *startFlags) applyDefaults(con *console, values map[string]configured) {
 	s.data = cmp.Or(s.data, defaultDataDir(con))
 	if n, err := readLocalNode(s.data); err == nil && n.Name == values["name"].former {

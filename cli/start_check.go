@@ -19,7 +19,7 @@ type checkedValue struct {
 	Source string `json:"source"` // "flag", "default", or the name of a variable or of the configuration file
 }
 
-// checkStart validates the flags and the files that they name, and prints them as they were understood.
+// checkStart validates the flags and the files of the Redis port, and prints each flag as it was understood.
 func (p *program) checkStart(flags *pflag.FlagSet, s *startFlags) error {
 	if _, _, err := s.validate(p.mux); err != nil {
 		return err
@@ -75,7 +75,7 @@ func withoutSecrets(text string) string {
 		return text
 	}
 	if u.RawQuery != "" {
-		u.RawQuery = "xxxxx"
+		u.RawQuery = "hidden"
 	}
 	return u.Redacted()
 }

@@ -24,7 +24,7 @@ const (
 
 var errHostChanged = errors.New("the machine's address has changed")
 
-// choosesHost reports whether no flag says under which host other nodes reach this one.
+// choosesHost reports whether the node must choose the host that it announces, because no flag names one.
 func (s *startFlags) choosesHost() bool {
 	host, _, _ := net.SplitHostPort(s.mgmtAddr)
 	return s.advertiseHost == "" && s.advertiseMgmt == "" && (host == "" || net.ParseIP(host).IsUnspecified())

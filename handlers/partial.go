@@ -29,7 +29,7 @@ type partialValues struct {
 	writes []codec.Write // since the first was read
 }
 
-// noteRead is called with each value that is decoded as a T.
+// noteRead remembers a value that a handler has read as a T, if the value has fields that T does not declare.
 func noteRead[T any](from Source, at place, c codec.Codec, value []byte) {
 	tx, ok := from.(*Tx)
 	if !ok || tx.isUpgrade {
@@ -66,7 +66,7 @@ func (r *partialReads) forget(at place) {
 	}
 }
 
-// checkMoves is called after the handler.
+// checkMoves runs after a handler. It fails if the handler may have moved a struct without its unknown fields.
 func (tx *Tx) checkMoves() error {
 	tx.partial.mu.Lock()
 	defer tx.partial.mu.Unlock()

@@ -70,7 +70,7 @@ func (r leasedReads) ReadTogether(ctx context.Context, reqs []*wire.UnownedReq) 
 }
 
 // serve answers what the leader can read under its lease, which it first renews if that has run out. Between distant nodes the
-// new lease has run out too when the confirmation arrives. That still holds for these reads, because it has begun after them.
+// new lease has run out too when the confirmation arrives. The confirmation itself then suffices: it began after the reads.
 func (r leasedReads) serve(ctx context.Context, req *wire.UnownedReadsReq) (*wire.UnownedReadsResp, error) {
 	isConfirmed := r.n.cluster.IsLeader() && !r.n.cluster.Keyspace().HasLease()
 	if isConfirmed {

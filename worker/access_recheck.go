@@ -76,7 +76,8 @@ func (run *handlerRun) recheckCaller(act *activation, v *handler.View, needs wir
 	return handler.NotRunError{Err: errNoAnswer}
 }
 
-// recheckBeforeCall is recheckCaller for a handler that may write. It sees the changes of the earlier handlers in its batch.
+// recheckBeforeCall checks that a call's user may still write. The authorization hook sees the uncommitted changes of the
+// earlier handlers in the same batch.
 func (run *handlerRun) recheckBeforeCall(tx *handler.Tx) error {
 	if run.req.grant().GetLogin() == nil {
 		return nil
@@ -88,7 +89,8 @@ func (run *handlerRun) recheckBeforeCall(tx *handler.Tx) error {
 	return err
 }
 
-// recheckBeforeQuery is recheckCaller for a query. If the hook gives no answer, the query is to be sent again.
+// recheckBeforeQuery checks that a query's user may still read the session. If the authorization hook fails or is away, it
+// returns an error after which the client retries.
 func (rd *read) recheckBeforeQuery() error {
 	if rd.isFollowed {
 		return nil
@@ -212,7 +214,8 @@ func (s *session) reviewUser(clients []*attachment) bool {
 	return true
 }
 
-// askAboutListener is presentPermission on the activation's present state. It fails with errNotServed if there is none.
+// askAboutListener returns the permission that a connected user has on the session's present state. It fails with errNotServed
+// if this node cannot read that state now.
 func (s *session) askAboutListener(g *wire.Grant) (wire.Permission, error) {
 	s.mu.Lock()
 	act, c, ok := s.act, contents{}, s.runsFollowedQueries()

@@ -27,7 +27,7 @@ func (w *Worker) checkMethod(v *handler.View, r *request) (handler.Method, error
 			r.method,
 		)
 	case strings.HasPrefix(r.method, kv.MethodPrefix) && !r.isInternal() && w.belongsToApp(v):
-		// A client could forge the app's pushes, and fill the session's state.
+		// With the built-in methods for keys, a client could otherwise forge the app's pushes, and fill the session's state.
 		return m, wire.Errorf(wire.Code_PERMISSION_DENIED, "in a session of an app, %s needs the permission internal", r.method)
 	}
 	return m, nil

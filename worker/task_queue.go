@@ -78,7 +78,7 @@ func newTaskQueue(limit int, clock env.Clock, wake func(session string)) *taskQu
 
 // isWithinShare reports whether a group may have so many more bytes. A user gets a twelfth of the limit, or a single larger
 // attempt, and the back ends get two thirds. A group takes at most three quarters of what its user's other groups leave, so
-// tasks that hang never hold up those of another name.
+// tasks that hang leave room for those of another name.
 func (q *taskQueue) isWithinShare(s *taskShare, bytes int) bool {
 	ofUser := q.usedBy[s.user]
 	alone := q.limit / 16 // what the user's only group may have
@@ -304,7 +304,7 @@ func (q *taskQueue) listWaitingGroups(session string) (groups waitingGroups) {
 	return groups
 }
 
-// haveTask reports whether a timer is an unfinished task of one of the groups.
+// haveTask reports whether a timer is an unfinished task whose user and name are among the waiting ones.
 func (groups waitingGroups) haveTask(a *activation, t *wire.Timer) bool {
 	return len(groups) > 0 && t.GetId().IsTask() && t.GetState().GetResult() == nil && slices.Contains(groups, a.groupOfTask(t))
 }

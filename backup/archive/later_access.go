@@ -152,7 +152,7 @@ func (a *laterAccess) addTrust(c *wire.SetTrust) {
 	}
 }
 
-// addBase adds what a later state shows, and the log has not, because it has a gap.
+// addBase takes the changes of access from a later full backup. It is used if a gap in the log may have hidden some.
 func (a *laterAccess) addBase(base *state.Reader) {
 	for _, t := range a.restored.APITokens() {
 		if hasExpired := t.GetExpiresUs() != 0 &&

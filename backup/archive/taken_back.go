@@ -94,7 +94,7 @@ func (l *lineList) addExpulsions(e *wire.Entry, ofSession func(id string) bool) 
 	}
 }
 
-// end returns the lines. doubt is the result of eachLaterEntry.
+// end returns the lines, and adds a warning if they may be incomplete. doubt is the reason for that, or empty.
 func (l *lineList) end(doubt string) []string {
 	switch {
 	case doubt != "":

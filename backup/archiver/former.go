@@ -43,7 +43,7 @@ func (f *formerChains) isFormer(v view) func(archive.ChainID) bool {
 	}
 }
 
-// list reads the target, and returns the result of note.
+// list reads the target, and returns its former chains.
 func (f *formerChains) list(ctx context.Context, to *connection, v view) ([]admin.FormerBackup, error) {
 	var chains []*archive.Chain // not read after an error, because the request may still be running
 	if err := to.call(ctx, v.policy, func(ctx context.Context, t backup.Target) (err error) {

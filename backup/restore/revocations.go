@@ -49,7 +49,8 @@ func (c *collector) importRevocations(session string, list []revocation) error {
 	return nil
 }
 
-// revocationsOf returns the revocations of a session that have not expired, or with "" those of users in all sessions.
+// revocationsOf returns a session's revocations that have not expired. If session is empty, it returns the revocations that
+// shut a user out of all sessions.
 func (x *Extract) revocationsOf(session string) (list []admin.Revocation) {
 	seen := map[string]bool{} // each cell has a copy of the revocations of users, and the first cell's comes first
 	for _, v := range x.revocations[session] {

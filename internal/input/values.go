@@ -37,7 +37,7 @@ func List(text string) (elements []string) {
 	return elements
 }
 
-// Bool parses what strconv.ParseBool does, and yes, no, on and off.
+// Bool accepts yes, no, on and off, and the forms of strconv.ParseBool, in any case.
 func Bool(text string) (bool, error) {
 	switch text = strings.ToLower(Trim(text)); text {
 	case "yes", "on":
@@ -52,7 +52,7 @@ func Bool(text string) (bool, error) {
 	return v, nil
 }
 
-// Duration parses what time.ParseDuration does. It may begin with a whole number of days, as in 30d or 1d12h.
+// Duration accepts the forms of time.ParseDuration, optionally after a whole number of days, as in 30d or 1d12h.
 func Duration(text string) (time.Duration, error) {
 	text = Trim(text)
 	var days uint64

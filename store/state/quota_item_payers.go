@@ -10,10 +10,10 @@ import (
 // From level 7 on, an item that a guest has written names that guest, who is refunded when anybody deletes or replaces it.
 // Nobody knows who has paid for a session's other bytes; see ChargeGuest.
 
-// ItemPayersID is the id of the table that names those guests.
+// ItemPayersID is the id of the table that records, for each item that a guest has written, which guest that was.
 const ItemPayersID = 121
 
-// itemPayer lies in the space of its item's collection, so it ends and moves with that.
+// itemPayer names the guest who has paid for one item. It is stored with the item's collection, and is deleted or moved with it.
 type itemPayer struct {
 	key   string
 	payer wire.CallerKey
