@@ -17,6 +17,7 @@ var callSessionByDetour = peer.Method[*wire.DetourReq, *wire.CallResp]{
 	Name:     "session.detour",
 	ServedBy: peer.NodeOfOwnCell,
 	Lane:     peer.SessionLane,
+	IsRead:   func(req *wire.DetourReq) bool { return isUsersQuery(req.GetCall()) },
 }
 
 // serveDetour passes a call on to the owner, or serves a call that was passed on to this node.

@@ -29,8 +29,16 @@ var (
 	callOrder       = peer.Method[*wire.OrderReq, *wire.OrderResp]{Name: "migrate.order", ServedBy: peer.AnyNode}
 	callMoveIdle    = peer.Method[*wire.MoveIdleReq, *wire.MoveIdleResp]{Name: "migrate.idle", ServedBy: peer.AnyNode}
 	callAssign      = peer.Method[*wire.AssignReq, *wire.Location]{Name: "assign", ServedBy: peer.NodeOfOwnCell}
-	callSession     = peer.Method[*wire.CallReq, *wire.CallResp]{Name: "session.call", ServedBy: peer.AnyNode, Lane: peer.SessionLane}
+	callSession     = peer.Method[*wire.CallReq, *wire.CallResp]{
+		Name:     "session.call",
+		ServedBy: peer.AnyNode,
+		Lane:     peer.SessionLane,
+		IsRead:   isUsersQuery,
+	}
 )
+
+// isUsersQuery reports whether a request is a query from outside the cluster, whose caller waits out a refusal.
+func isUsersQuery(req *wire.CallReq) bool { return req.GetQuery().GetCaller() != nil }
 
 // serveWorker registers the calls that the director and the workers of all nodes make to this node's worker.
 func (n *Node) serveWorker(s *peer.Services) {

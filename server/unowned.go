@@ -6,6 +6,7 @@ import (
 
 	"github.com/baton-cluster/baton/cells"
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/internal/wire/kv"
 	"github.com/baton-cluster/baton/rpcnet/peer"
 	"github.com/baton-cluster/baton/server/internal/logins"
 	"github.com/baton-cluster/baton/worker"
@@ -21,11 +22,13 @@ var (
 			Name:     "session.unowned",
 			ServedBy: peer.NodeOfOwnCell,
 			Lane:     peer.SessionLane,
+			IsRead:   isUnownedRead,
 		},
 		other: peer.Method[*wire.UnownedReq, *wire.UnownedResp]{
 			Name:     "cell.unowned",
 			ServedBy: peer.LeaderOfCell,
 			Lane:     peer.SessionLane,
+			IsRead:   isUnownedRead,
 		},
 	}
 	callSaves = leaderMethod[*wire.LoginSavesReq, *wire.LoginSavesResp]{
@@ -41,6 +44,10 @@ var (
 		},
 	}
 )
+
+func isUnownedRead(req *wire.UnownedReq) bool {
+	return req.GetLogin() != nil && req.GetLogin().GetChange() == nil || kv.IsRead(req.GetCall().GetMethod())
+}
 
 // unownedTimeout bounds the wait for a leader that stays in office, but whose response is lost.
 const unownedTimeout = 3 * time.Second
@@ -115,7 +122,10 @@ func (m leaderMethod[Req, Resp]) try(
 	ctx, cancel := context.WithTimeout(ctx, unownedTimeout)
 	defer cancel()
 	defer context.AfterFunc(route, cancel)()
-	if resp, err = m.own.Call(ctx, n.peers, addr, req); err != nil {
+	resp, err = m.own.Call(ctx, n.peers, addr, req)
+	// The caller waits out a refusal of a large reply. If this node retried, the leader would make that reply again and again.
+	isRefusedRead := wire.CodeOf(err) == wire.Code_TOO_MANY && m.own.IsRead != nil && m.own.IsRead(req)
+	if err != nil && !isRefusedRead {
 		err = wire.Errorf(wire.Code_RETRY, "the leader has not served the request: %s", wire.AsError(err).Message)
 	}
 	return resp, err

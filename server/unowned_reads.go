@@ -16,6 +16,7 @@ var callReads = peer.Method[*wire.UnownedReadsReq, *wire.UnownedReadsResp]{
 	Name:     "session.reads",
 	ServedBy: peer.NodeOfOwnCell,
 	Lane:     peer.SessionLane,
+	IsRead:   func(*wire.UnownedReadsReq) bool { return true },
 }
 
 const (

@@ -11,7 +11,7 @@ EXTENDED += test-sdk-slow test-sdk-streams test-python test-python-streams test-
 # These need outside programs, root, or hours.
 EXTENDED += test-tutorials test-erasure test-backup test-export test-quotas test-prometheus test-traces
 EXTENDED += test-web-streams test-game test-chat test-yjs test-react test-proxies
-EXTENDED += test-install test-helm test-lines test-capacity test-million-logins test-flood test-replies test-endurance
+EXTENDED += test-install test-helm test-lines test-capacity test-million-logins test-flood test-large-reads test-replies test-endurance
 
 race-others.needs = cc
 search.needs = git node python3
@@ -24,6 +24,7 @@ test-lines.needs = linux ip node npm
 test-capacity.needs = linux
 test-million-logins.needs = linux
 test-flood.needs = linux
+test-large-reads.needs = linux
 test-replies.needs = linux
 test-endurance.needs = linux node npm
 

@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"context"
 	"crypto/rand"
+	"encoding/base64"
 	"net/http"
 	"slices"
 	"strings"
@@ -27,7 +28,12 @@ type Logins interface {
 	ResultOf(loginop.Op, *wire.UnownedResp) loginop.Result
 
 	FindEnded(context.Context, loginop.Sender, []loginop.Watched) []int
-	List(ctx context.Context, from loginop.Sender, user, after string) (_ []loginop.Listed, next string, _ error)
+	List(
+		ctx context.Context,
+		from loginop.Sender,
+		user, after string,
+		reserve func(*wire.StoredLogin) error,
+	) (_ []loginop.Listed, next string, _ error)
 	EndOne(ctx context.Context, from loginop.Sender, user, handle string) (bool, error)
 	EndAll(ctx context.Context, from loginop.Sender, user, except string) (int, error)
 	Import(context.Context, loginop.Sender, *loginop.Import) (run uint64, next string, _ error)
@@ -163,7 +169,9 @@ func (x *exchange) serveLogin() error {
 	}
 	x.outcome = res.Outcome
 	if x.route.label == labelLoad || x.route.label == labelProlong {
-		return x.writeLogins(newLoginBody(res))
+		if err := x.reserveLogin(res.Login); err != nil {
+			return err
+		}
 	}
 	x.writeJSON(http.StatusOK, newLoginBody(res))
 	return nil
@@ -182,14 +190,10 @@ func (x *exchange) sendLoginOp(op loginop.Op) (res loginop.Result, err error) {
 	return res, err
 }
 
-// writeLogins sends a response that may have the values of logins, and charges it to the caller.
-func (x *exchange) writeLogins(body any) error {
-	text := encodeJSON(body)
-	if u := x.chargeReply(text); u.Bytes > 0 {
-		if err := x.reserve(u); err != nil {
-			return err
-		}
+// reserveLogin charges the caller for a login in the response, before that is encoded.
+func (x *exchange) reserveLogin(l *wire.StoredLogin) error {
+	if u := x.chargeReply(base64.StdEncoding.EncodedLen(l.Bytes())); u.Bytes > 0 {
+		return x.reserve(u)
 	}
-	x.write(http.StatusOK, typeJSON, text)
 	return nil
 }

@@ -53,7 +53,7 @@ func (x *exchange) serveListLogins() error {
 	if err := x.checkUserRequest(o.User, o.After); err != nil {
 		return err
 	}
-	logins, next, err := x.api.cfg.Logins.List(x.ctx, x.loginSender(), o.User, o.After)
+	logins, next, err := x.api.cfg.Logins.List(x.ctx, x.loginSender(), o.User, o.After, x.reserveLogin)
 	if err != nil {
 		return err
 	}
@@ -67,7 +67,8 @@ func (x *exchange) serveListLogins() error {
 			Value:       l.Login.GetValue().GetData(),
 		})
 	}
-	return x.writeLogins(page)
+	x.writeJSON(http.StatusOK, page)
+	return nil
 }
 
 func (x *exchange) serveEndOneLogin() error {

@@ -234,7 +234,7 @@ func (x *exchange) call(method string, payload []byte) ([]byte, error) {
 	if resp.Replayed {
 		x.w.Header()["Idempotent-Replayed"] = valueTrue
 	}
-	if u := x.chargeReply(resp.Payload); u.Bytes > 0 { // the call has taken effect, so no limit refuses its reply
+	if u := x.chargeReply(len(resp.Payload)); u.Bytes > 0 { // the call has taken effect, so no limit refuses its reply
 		x.addUsage(u)
 	}
 	return resp.Payload, err
@@ -298,7 +298,7 @@ func (x *exchange) query(method string, payload []byte) ([]byte, error) {
 		return nil, err
 	}
 	x.w.Header()["Baton-Last-Push"] = []string{resp.LastPush.String()}
-	if u := x.chargeReply(resp.Payload); u.Bytes > 0 {
+	if u := x.chargeReply(len(resp.Payload)); u.Bytes > 0 {
 		err = x.reserve(u)
 	}
 	if err == nil && len(resp.Payload) > largeReplyBytes {
@@ -347,10 +347,10 @@ func (x *exchange) setRetryAfter(err error) {
 const smallReplyBytes = 4 << 10
 
 // chargeReply charges a reply to the caller's rate, and returns the memory that the reply holds.
-func (x *exchange) chargeReply(reply []byte) admission.Usage {
-	x.caller.Charge(admission.WorkOfReading(len(reply)))
-	if len(reply) <= smallReplyBytes {
+func (x *exchange) chargeReply(bytes int) admission.Usage {
+	x.caller.Charge(admission.WorkOfReading(bytes))
+	if bytes <= smallReplyBytes {
 		return admission.Usage{}
 	}
-	return admission.Usage{Bytes: len(reply)}
+	return admission.Usage{Bytes: bytes}
 }

@@ -25,7 +25,12 @@ const (
 	viewPauseMax = 200 * time.Millisecond
 )
 
-var methodView = peer.Method[*wire.SessionViewReq, *wire.SessionView]{Name: "cell.view", ServedBy: peer.NodeOfCell, Lane: peer.GatewayLane}
+var methodView = peer.Method[*wire.SessionViewReq, *wire.SessionView]{
+	Name:     "cell.view",
+	ServedBy: peer.NodeOfCell,
+	Lane:     peer.GatewayLane,
+	IsRead:   func(*wire.SessionViewReq) bool { return true },
+}
 
 // replica is the subset of state.Reader that the API reads.
 type replica interface {

@@ -56,7 +56,7 @@ func TestUnknownOptionIsRefused(t *testing.T) {
 	type request struct{ ID string }
 	served := Method[request, bool]{Name: "close", ServedBy: AnyNode, HasOptions: true}
 	served.Register(p.services, func(context.Context, request) (bool, error) { return true, nil })
-	sent := Method[json.RawMessage, bool](served)
+	sent := Method[json.RawMessage, bool]{Name: served.Name, ServedBy: served.ServedBy}
 	for body, want := range map[string]wire.Code{`{"ID": "a"}`: wire.Code_OK, `{"ID": "a", "DryRun": true}`: wire.Code_BAD_REQUEST} {
 		_, err := sent.Call(t.Context(), p.client, p.addr, json.RawMessage(body))
 		wantCode(t, err, want)

@@ -23,6 +23,10 @@ type Method[Req, Resp any] struct {
 	// HasOptions says that the request is JSON, and carries what a user has asked for. A node then refuses a field that
 	// it does not know, because the request would do something else without it.
 	HasOptions bool
+	// IsRead, if set, reports whether a request has no effect. Its response is then replaced by TOO_MANY if it is large, and
+	// the node has too much to send. Set it for each method whose responses are as large and as many as users choose.
+	// Resp must be a proto.Message.
+	IsRead func(Req) bool
 }
 
 // Servers says which nodes serve a method.
@@ -76,6 +80,7 @@ func (m Method[Req, Resp]) Register(s *Services, fn func(context.Context, Req) (
 			servedBy:  m.ServedBy,
 			lane:      m.Lane,
 			immediate: m.Immediate,
+			hasReads:  m.IsRead != nil,
 			local:     fn,
 			serve: func(ctx context.Context, body []byte) (_ []byte, err error) {
 				if m.ServedBy.namesCell() {
@@ -88,6 +93,9 @@ func (m Method[Req, Resp]) Register(s *Services, fn func(context.Context, Req) (
 					return nil, wire.Errorf(wire.Code_BAD_REQUEST, "cannot decode the request to %q: %v", m.Name, err)
 				}
 				resp, err := fn(ctx, req)
+				if err == nil && m.IsRead != nil && m.IsRead(req) {
+					err = reserveResponse(ctx, proto.Size(any(resp).(proto.Message)))
+				}
 				if err != nil {
 					return nil, err
 				}

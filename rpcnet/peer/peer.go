@@ -9,6 +9,7 @@ import (
 	"log/slog"
 	"net"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -103,6 +104,7 @@ type Peers struct {
 	cancel context.CancelFunc
 	wg     sync.WaitGroup // of all goroutines but jobs, and of Serve calls
 	jobs   gopool.Pool    // runs inbound calls, and failIfOvertaken
+	unsent atomic.Int64   // see unsentBytes
 
 	mu     sync.Mutex
 	slots  map[route]*connSlot

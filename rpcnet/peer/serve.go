@@ -64,6 +64,7 @@ func (p *Peers) serve(c net.Conn, role, name string) {
 	}
 	s.ctx, s.cancel = context.WithCancel(context.WithValue(p.ctx, callerKey{}, from))
 	s.writer = newFrameWriter(c, p.readTimeout(), s.fail)
+	s.writer.unsent = &unsentBytes{node: &p.unsent}
 	s.run()
 }
 
@@ -120,6 +121,7 @@ func (s *serverConn) run() {
 	err := readFrames(&deadlineReader{conn: s.conn, timeout: s.peers.readTimeout()}, s.handleFrame)
 	s.fail(err)
 	s.wg.Wait()
+	s.peers.unsent.Add(-s.writer.unsent.own.Load())
 }
 
 // fail ends the connection.
@@ -191,6 +193,12 @@ func (s *serverConn) startCall(id uint64, call *wire.PeerCall) error {
 	runs := s.peers.jobs.Go(func() {
 		defer s.wg.Done()
 		defer cancel()
+		ctx := ctx
+		if h.hasReads {
+			room := &reservation{unsent: s.writer.unsent}
+			defer room.release()
+			ctx = context.WithValue(ctx, reservationKey{}, room)
+		}
 		body, err := s.runHandler(ctx, h, call)
 		s.mu.Lock()
 		delete(s.calls, id)

@@ -34,6 +34,7 @@ type handler struct {
 	servedBy  Servers
 	lane      Lane
 	immediate bool
+	hasReads  bool
 	serve     func(ctx context.Context, body []byte) ([]byte, error) // it may keep body
 	local     any                                                    // the typed function behind serve
 }

@@ -24,6 +24,7 @@ type frameWriter struct {
 	wake           chan struct{} // signals pending frames
 	done           chan struct{} // closed by close
 	chunksAccepted atomic.Uint64 // chunks of large writes that the peer accepted
+	unsent         *unsentBytes  // nil at the calling side
 
 	mu      sync.Mutex
 	pending []byte
@@ -53,8 +54,10 @@ func (w *frameWriter) send(m proto.Message) error {
 			w.conn.RemoteAddr(),
 		)
 	}
+	before := len(w.pending)
 	var err error
 	w.pending, err = rpcnet.AppendFrame(w.pending, m, wire.PeerFrameBytesMax)
+	w.unsent.add(len(w.pending) - before)
 	w.mu.Unlock()
 	if err != nil {
 		return err
@@ -107,6 +110,7 @@ func (w *frameWriter) run() {
 				w.chunksAccepted.Add(1)
 			}
 		}
+		w.unsent.add(-len(out))
 		if cap(out) > bufferKeepBytes {
 			out = nil
 		}

@@ -7,6 +7,7 @@
 //	go run ./test/capacity -replies 15m
 //	go run ./test/capacity -logins 1000000
 //	go run ./test/capacity -flood 5m
+//	go run ./test/capacity -readers 1000
 //
 // It starts nodes by running itself with a command of baton.
 package main
@@ -28,9 +29,9 @@ const timeLimit = 3 * time.Hour
 
 type options struct {
 	sessions, large int
-	logins          int
+	logins, readers int
 	memoryMiB       int
-	dir             string
+	dir, routes     string
 	replies         time.Duration
 	floodFor        time.Duration
 }
@@ -47,6 +48,8 @@ func main() {
 	flag.DurationVar(&o.replies, "replies", 0, "instead, make 500 calls a second with replies of 2 KiB for this long")
 	flag.IntVar(&o.logins, "logins", 0, "instead, store so many logins of 1 KiB, and time a failover, a restart and a drain")
 	flag.DurationVar(&o.floodFor, "flood", 0, "instead, let 512 callers open sessions with a TTL of a second for this long")
+	flag.IntVar(&o.readers, "readers", 0, "instead, send so many reads of 700 KiB at once, by each route and at each node")
+	flag.StringVar(&o.routes, "routes", "", "with -readers: a regular expression for the routes")
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	ctx, cancel := context.WithTimeout(ctx, timeLimit)
@@ -96,6 +99,9 @@ func run(ctx context.Context, o options) (err error) {
 	if o.floodFor > 0 {
 		site := &loginTrial{trial: t}
 		steps = []step{{"start three nodes", site.start}, {"open sessions with a TTL of a second", site.flood}}
+	}
+	if o.readers > 0 {
+		steps = (&readFlood{trial: t}).steps()
 	}
 	for _, s := range steps {
 		logf("== %s", s.name)

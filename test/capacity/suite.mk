@@ -15,3 +15,7 @@ test-million-logins: ## three nodes of 512 MiB hold a million logins of 1 KiB, t
 .PHONY: test-flood
 test-flood: ## three nodes of 512 MiB remove expired sessions as fast as 512 callers open new ones; Linux, five minutes
 	$(GO) run ./test/capacity -flood 5m
+
+.PHONY: test-large-reads
+test-large-reads: ## three nodes of 512 MiB survive 1,000 parallel reads of 700 KiB at each port and node, and serve others; Linux, three minutes
+	$(GO) run ./test/capacity -readers 1000

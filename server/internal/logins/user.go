@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"slices"
+	"sync"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -30,8 +31,14 @@ const (
 	retryPause  = 100 * time.Millisecond
 )
 
-// List returns a page of a user's logins, whose handles follow after, and the after of the next page, if there is one.
-func (s *Service) List(ctx context.Context, from loginop.Sender, user, after string) (page []loginop.Listed, next string, _ error) {
+// List returns a page of a user's logins, whose handles follow after, and the after of the next page, if there is one. It calls
+// reserve for each login as that arrives, one call at a time, and fails with its error.
+func (s *Service) List(
+	ctx context.Context,
+	from loginop.Sender,
+	user, after string,
+	reserve func(*wire.StoredLogin) error,
+) (page []loginop.Listed, next string, _ error) {
 	ids, next, err := s.listIDs(
 		ctx,
 		user,
@@ -46,7 +53,7 @@ func (s *Service) List(ctx context.Context, from loginop.Sender, user, after str
 			break
 		}
 		group := ids[read:min(read+listedAtOnce, len(ids))]
-		logins, err := s.readLoginsOf(ctx, from.Caller, user, group)
+		logins, err := s.readLoginsOf(ctx, from.Caller, user, group, reserve)
 		if err != nil {
 			return nil, "", err
 		}
@@ -63,13 +70,28 @@ func (s *Service) List(ctx context.Context, from loginop.Sender, user, after str
 }
 
 // readLoginsOf reads logins of a user in parallel.
-func (s *Service) readLoginsOf(ctx context.Context, caller *wire.ExternalCaller, user string, ids []string) ([]loginop.Result, error) {
+func (s *Service) readLoginsOf(
+	ctx context.Context,
+	caller *wire.ExternalCaller,
+	user string,
+	ids []string,
+	reserve func(*wire.StoredLogin) error,
+) ([]loginop.Result, error) {
+	var mu sync.Mutex
 	results := make([]loginop.Result, len(ids))
 	reads, ctx := errgroup.WithContext(ctx)
 	for i, id := range ids {
-		reads.Go(func() (err error) {
-			results[i], err = s.Serve(ctx, loginop.Op{Req: newRequest(caller, id, &wire.LoginOp{User: user})})
-			return cmp.Or(err, results[i].Err)
+		reads.Go(func() error {
+			res, err := s.Serve(ctx, loginop.Op{Req: newRequest(caller, id, &wire.LoginOp{User: user})})
+			if err := cmp.Or(err, res.Err); err != nil {
+				return err
+			}
+			mu.Lock()
+			defer mu.Unlock()
+			if err = reserve(res.Login); err == nil {
+				results[i] = res
+			}
+			return err
 		})
 	}
 	return results, reads.Wait()
