@@ -33,6 +33,8 @@ type SiteStatus struct {
 	Requests []OperationStats `json:"requests,omitempty"` // sorted by operation
 	// Tokens names the elements of Status.Tokens with which a back end can reach the site.
 	Tokens []string `json:"tokens,omitempty"`
+	// IsClosed is set while the site's former store is in charge: after a live import, and after the way back.
+	IsClosed bool `json:"is_closed,omitempty"`
 }
 
 // OperationStats describes a site's requests for one operation on logins.
@@ -68,6 +70,10 @@ func (s SiteStatus) advice() (out []string) {
 				fmt.Sprintf("site %s had %d requests refused in the last minute (%s): %s", s.Name, refusals[code], code, remedy),
 			)
 		}
+	}
+	if s.IsClosed {
+		out = append(out, "site "+s.Name+" is closed while its former store is in charge: "+
+			"it serves after an import without the option live, or after baton logins reset")
 	}
 	if s.Logins.Evicted > 0 && s.Logins.Anonymous > 0 && s.Logins.Users == 0 {
 		out = append(out, "site "+s.Name+" loses anonymous logins to make room, and has no login with a user: "+

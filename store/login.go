@@ -22,6 +22,9 @@ func init() {
 	declare((*wire.Command).GetEndSiteLogins, applyEndSiteLogins, ofLogins)
 	declare((*wire.Command).GetResetSite, applyResetSite, ofLogins)
 	declare((*wire.Command).GetCheckImport, applyCheckImport, ofLogins)
+	ofLogins.level = 7
+	declare((*wire.Command).GetMarkSite, applyMarkSite, ofLogins)
+	declare((*wire.Command).GetConfirmLogins, applyConfirmLogins, ofLogins)
 }
 
 // checkLoginID returns OK if id is that of a login for which this cell answers.
@@ -31,6 +34,14 @@ func checkLoginID(tx *state.Tx, id string) wire.Code {
 	}
 	if _, here := tx.Cells().CellOf(id); !here {
 		return wire.Code_OTHER_CELL
+	}
+	return wire.Code_OK
+}
+
+// checkSiteIsOpen returns OK unless the site of a login refuses its web servers' requests (G8).
+func checkSiteIsOpen(tx *state.Tx, id string) wire.Code {
+	if tx.IsSiteClosed(id) {
+		return wire.SiteClosed
 	}
 	return wire.Code_OK
 }
@@ -105,7 +116,7 @@ func applyProlongLogin(tx *state.Tx, c *wire.ProlongLogin, res *wire.Result) {
 		res.Code = wire.Code_BAD_REQUEST
 		return
 	}
-	if res.Code = checkLoginID(tx, c.GetSession()); res.Code != wire.Code_OK {
+	if res.Code = cmp.Or(checkLoginID(tx, c.GetSession()), checkSiteIsOpen(tx, c.GetSession())); res.Code != wire.Code_OK {
 		return
 	}
 	res.Reply = &wire.Reply{}
@@ -131,6 +142,9 @@ func applyProlongLogin(tx *state.Tx, c *wire.ProlongLogin, res *wire.Result) {
 }
 
 func applyEndLogin(tx *state.Tx, c *wire.EndLogin, res *wire.Result) {
+	if res.Code = checkSiteIsOpen(tx, c.GetSession()); res.Code != wire.Code_OK {
+		return
+	}
 	r, runs := beginLoginRequest(tx, c.GetSession(), c.GetRecord(), res)
 	if !runs {
 		return
@@ -178,7 +192,12 @@ func endListedLogins(tx *state.Tx, ids []string, res *wire.Result, matches func(
 				res.Cell = cell
 			}
 			res.Skipped = append(res.Skipped, uint32(i))
-		} else if s := findLogin(tx, id); s != nil && matches(s) {
+			continue
+		}
+		if s := tx.Header(id); s == nil || !matches(s) && !tx.HasTimedOut(s, tx.TimeUS()) {
+			continue // findLogin would store the login again
+		}
+		if s := findLogin(tx, id); s != nil {
 			endLogin(tx, s)
 			res.EndedLogins++
 		}

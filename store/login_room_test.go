@@ -141,7 +141,10 @@ func TestStrangersLeaveRecordsForUsers(t *testing.T) {
 		)
 	}
 	h.visit("first")
-	for apply(h.saveCmd(save{cookie: "first"})) == wire.Code_OK {
+	for i := range records {
+		if code := apply(h.saveCmd(save{cookie: "first"})); code != wire.Code_OK {
+			t.Fatalf("change %d of a cart: %v", i, code)
+		}
 	}
 	for range 10 {
 		h.expectOutcome("a user's save", h.saveCmd(save{cookie: "first", user: "ada", value: "1"}), wire.Code_OK, "ada 1")

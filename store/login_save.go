@@ -19,6 +19,9 @@ func applySaveLogin(tx *state.Tx, c *wire.SaveLogin, res *wire.Result) {
 		res.Code = importLogin(tx, c, res)
 		return
 	}
+	if res.Code = checkSiteIsOpen(tx, c.GetSession()); res.Code != wire.Code_OK {
+		return
+	}
 	if c.GetValue() != nil && !c.Creates() {
 		tx.RecallLogin(c.GetSession())
 	}
@@ -87,8 +90,8 @@ func changeLogin(tx *state.Tx, c *wire.SaveLogin) (outcome, refusal wire.Code) {
 		return wire.LoginRefused, wire.Code_OK
 	case s.User != c.GetLoadedUser() && s.User != c.GetUser():
 		return wire.LoginRefused, wire.Code_OK
-	case c.GetUser() == "" && tx.WouldMoveRecord(s) && tx.IsShareHalfFull(c.GetRecord().GetShare()):
-		return outcome, wire.Code_TOO_MANY_KEYS // a stranger's records must leave room for those of users
+	case !tx.IsFinal(7) && c.GetUser() == "" && tx.WouldMoveRecord(s) && tx.IsShareHalfFull(c.GetRecord().GetShare()):
+		return outcome, wire.Code_TOO_MANY_KEYS // from level 7 on, state.Reader.YieldsRecords leaves room for the records of users
 	}
 	p := planSave(tx, s, c, false)
 	if refusal = p.findRoom(tx, s, c); refusal == wire.Code_OK {
@@ -163,6 +166,7 @@ func (p *savePlan) apply(tx *state.Tx, s *state.Session, c *wire.SaveLogin) {
 		s.Verifier = c.GetNewVerifier()
 	}
 	setUser(tx, s, c.GetUser())
+	s.ImportRunUS, s.ImportTag = 0, nil
 	formerTTLUS := s.TTLUS
 	if v := c.GetValue(); v != nil {
 		s.TTLUS = v.GetTtlUs()

@@ -1,6 +1,7 @@
 package store
 
 import (
+	"bytes"
 	"slices"
 	"strings"
 
@@ -9,8 +10,12 @@ import (
 	"github.com/baton-cluster/baton/store/state"
 )
 
-// This file has the rules for a whole site: the import of its logins from a former store (G8), and the end of all its logins.
-// Until the site has served, Session.UsedUS of a login is the number of the import that has stored it, or a later time.
+// This file has the rules for a whole site: the import of its logins from a former store and the way back (G8), and the end of
+// all its logins.
+
+// keptExpiryUS is how far the expiry of a confirmed login may be off. Two imports read the same expiry with different delays,
+// which must not move each login in the index of expiries.
+const keptExpiryUS = 1_000_000
 
 // noteServed records that a request may have changed or ended the login with the given id.
 func noteServed(tx *state.Tx, id string) {
@@ -31,7 +36,16 @@ func acceptsImport(site *state.Site, runUS uint64) bool {
 }
 
 func applyCheckImport(tx *state.Tx, c *wire.CheckImport, res *wire.Result) {
-	switch site := tx.Site(c.GetSite()); {
+	site := tx.Site(c.GetSite())
+	if tx.IsFinal(7) {
+		res.Site = &wire.SiteState{
+			HasServed:   site.HasServed,
+			IsClosed:    site.IsClosed,
+			ImportRunUs: site.ImportRunUS,
+			Users:       tx.UsersOfSite(site.Name),
+		}
+	}
+	switch {
 	case api.CheckSite(c.GetSite()) != nil:
 		res.Code = wire.Code_BAD_REQUEST
 	case site.HasServed:
@@ -39,6 +53,86 @@ func applyCheckImport(tx *state.Tx, c *wire.CheckImport, res *wire.Result) {
 	default:
 		res.TimeUs = max(uint64(tx.WallUS()), site.ImportRunUS+1)
 	}
+}
+
+func applyMarkSite(tx *state.Tx, c *wire.MarkSite, res *wire.Result) {
+	site, runUS := tx.Site(c.GetSite()), c.GetRunUs()
+	switch mark := c.GetMark(); {
+	case api.CheckSite(site.Name) != nil:
+		res.Code = wire.Code_BAD_REQUEST
+		return
+	case mark == wire.SiteMark_SITE_MARK_LEAVE && runUS > site.ImportRunUS:
+		site.HasServed = false
+		site.IsClosed = true
+	case !acceptsImport(site, runUS):
+		res.Code = wire.Code_CONDITION_FAILED
+		return
+	case mark == wire.SiteMark_SITE_MARK_CLOSE:
+		site.IsClosed = true
+	case mark == wire.SiteMark_SITE_MARK_OPEN:
+		site.IsClosed = false
+	}
+	site.ImportRunUS = runUS
+	tx.PutSite(site)
+}
+
+func applyConfirmLogins(tx *state.Tx, c *wire.ConfirmLogins, res *wire.Result) {
+	site, logins := tx.Site(c.GetSite()), c.GetLogins()
+	isInvalid := func(l *wire.ConfirmedLogin) bool { return !l.IsValid() }
+	switch {
+	case api.CheckSite(site.Name) != nil, len(logins) > wire.ImportedLoginsMax, slices.ContainsFunc(logins, isInvalid):
+		res.Code = wire.Code_BAD_REQUEST
+		return
+	case site.HasServed || c.GetRunUs() != site.ImportRunUS:
+		res.Code = wire.Code_CONDITION_FAILED
+		return
+	}
+	tx.NoteWriter(state.Writer{Sessions: true})
+	for i, l := range logins {
+		if !confirmLogin(tx, c.SessionOf(l), l, c.GetRunUs()) {
+			res.Skipped = append(res.Skipped, uint32(i))
+		}
+	}
+}
+
+// confirmLogin reports whether the login is as an import has stored it with the same tag.
+func confirmLogin(tx *state.Tx, id string, l *wire.ConfirmedLogin, runUS uint64) bool {
+	if len(l.GetTag()) == 0 || checkLoginID(tx, id) != wire.Code_OK {
+		return false
+	}
+	s := findLogin(tx, id)
+	if s == nil || !state.MatchesVerifier(s.Verifier, l.GetVerifier()) || !bytes.Equal(s.ImportTag, l.GetTag()) {
+		return false
+	}
+	formerUS := s.ExpiresUS
+	s.TTLUS, s.DeadlineUS = l.GetTtlUs(), l.GetDeadlineUs()
+	setTTLLeft(tx, s, l.GetTtlLeftUs())
+	if max(s.ExpiresUS, formerUS)-min(s.ExpiresUS, formerUS) < keptExpiryUS {
+		s.ExpiresUS = formerUS
+	}
+	s.ImportRunUS = runUS
+	s.Change = tx.Position()
+	return true
+}
+
+// setTTLLeft lets a login's idle timeout end after leftUS, or after all of it for 0.
+func setTTLLeft(tx *state.Tx, s *state.Session, leftUS uint64) {
+	s.ResetTTL(tx.TimeUS())
+	if leftUS != 0 {
+		s.ExpiresUS = state.SaturatingAdd(tx.TimeUS(), leftUS)
+	}
+}
+
+// isOfImport reports whether an import has stored or confirmed a login. Level 6 has the import's number only in UsedUS, which
+// each use changes.
+func isOfImport(tx *state.Tx, s *state.Session, runUS uint64) bool {
+	switch {
+	case !tx.IsFinal(7):
+		return uint64(s.UsedUS) >= runUS
+	case s.ImportRunUS == 0: // the level may have risen during the import
+		return uint64(s.UsedUS) == runUS
+	}
+	return s.ImportRunUS == runUS
 }
 
 // importLogin stores a login, or replaces what an earlier import has stored. It needs no idempotency record, because each
@@ -61,10 +155,12 @@ func importLogin(tx *state.Tx, c *wire.SaveLogin, res *wire.Result) (refusal wir
 		return refusal
 	}
 	if leftUS := c.GetImported().GetTtlLeftUs(); leftUS != 0 {
-		s.ResetTTL(tx.TimeUS())
-		s.ExpiresUS = state.SaturatingAdd(tx.TimeUS(), leftUS)
+		setTTLLeft(tx, s, leftUS)
 	}
 	s.UsedUS = int64(runUS)
+	if tx.IsFinal(7) {
+		s.ImportRunUS, s.ImportTag = runUS, c.GetImported().GetTag()
+	}
 	if site.ImportRunUS != runUS {
 		site.ImportRunUS = runUS
 		tx.PutSite(site)
@@ -100,7 +196,7 @@ func applyEndSiteLogins(tx *state.Tx, c *wire.EndSiteLogins, res *wire.Result) {
 	}
 	prefix := api.SitePrefix(site.Name)
 	endListedLogins(tx, c.GetSessions(), res, func(s *state.Session) bool {
-		isImportedAgain := runUS != 0 && uint64(s.UsedUS) >= runUS
+		isImportedAgain := runUS != 0 && isOfImport(tx, s, runUS)
 		isSpared := isImportedAgain || c.GetAnonymousOnly() && s.User != ""
 		return !isSpared && strings.HasPrefix(s.ID, prefix)
 	})

@@ -1,6 +1,7 @@
 package store
 
 import (
+	"slices"
 	"testing"
 
 	"github.com/baton-cluster/baton/internal/wire"
@@ -13,7 +14,7 @@ func (h *harness) beginImport() (runUS uint64) {
 func (h *harness) importCmd(runUS uint64, cookie, user string) *wire.Command {
 	cmd := h.saveCmd(save{newCookie: cookie, user: user, value: "1"})
 	cmd.GetSaveLogin().Record = nil
-	cmd.GetSaveLogin().Imported = &wire.ImportedLogin{RunUs: runUS, TtlLeftUs: ttl / 2}
+	cmd.GetSaveLogin().Imported = &wire.ImportedLogin{RunUs: runUS, TtlLeftUs: ttl / 2, Tag: []byte(user + " 1")}
 	return cmd
 }
 
@@ -40,6 +41,76 @@ func TestImportReplacesAnEarlierImport(t *testing.T) {
 	h.ok(endSiteCmd(&wire.EndSiteLogins{ImportRunUs: run}, "first", "logged out"))
 	h.refuse(wire.Code_CONDITION_FAILED, late)
 	h.expectLogins("first")
+}
+
+func markCmd(runUS uint64, mark wire.SiteMark) *wire.Command {
+	return commandOf(&wire.MarkSite{Site: "shop", RunUs: runUS, Mark: mark})
+}
+
+// confirmCmd confirms logins as importCmd stores them for the user "ada", with a whole idle timeout.
+func confirmCmd(runUS uint64, cookies ...string) *wire.Command {
+	c := &wire.ConfirmLogins{Site: "shop", RunUs: runUS}
+	for _, cookie := range cookies {
+		c.Logins = append(c.Logins, &wire.ConfirmedLogin{Verifier: verifierOf(cookie), Tag: []byte("ada 1"), TtlUs: ttl})
+	}
+	return commandOf(c)
+}
+
+func TestImportKeepsOnlyWhatItConfirmsOrStores(t *testing.T) {
+	h := newHarness(t)
+	first := h.beginImport()
+	for _, cookie := range []string{"first", "prolonged"} {
+		h.ok(h.importCmd(first, cookie, "ada"))
+	}
+	late := h.importCmd(first, "changed", "bob")
+	h.ok(late)
+
+	run := h.beginImport()
+	h.ok(markCmd(run, wire.SiteMark_SITE_MARK_UNSPECIFIED))
+	h.refuse(wire.Code_CONDITION_FAILED, late)
+	h.refuse(wire.Code_CONDITION_FAILED, confirmCmd(first, "first"))
+	h.tick(second)
+	h.ok(commandOf(&wire.ProlongLogin{Session: idOfCookie("prolonged"), Verifier: verifierOf("prolonged")}))
+	if skipped := h.ok(confirmCmd(run, "changed", "first", "new")).Skipped; !slices.Equal(skipped, []uint32{0, 2}) {
+		t.Errorf("the logins %v are to be sent", skipped)
+	}
+	if left := h.s.Header(loginID).ExpiresUS - h.s.TimeUS(); left != ttl {
+		t.Errorf("the login has %d µs left, want %d", left, ttl)
+	}
+	h.ok(endSiteCmd(&wire.EndSiteLogins{ImportRunUs: run}, "first", "prolonged", "changed"))
+	h.expectLogins("first")
+}
+
+func TestSiteIsClosedWhileItsFormerStoreIsInCharge(t *testing.T) {
+	h := newHarness(t)
+	change := func() *wire.Command {
+		return h.saveCmd(save{cookie: "first", loadedUser: "ada", user: "ada", value: "2"})
+	}
+	expectClosed := func() {
+		h.refuse(wire.SiteClosed, change())
+		h.refuse(wire.SiteClosed, h.logoutCmd("first", "ada"))
+		h.refuse(wire.SiteClosed, commandOf(&wire.ProlongLogin{Session: loginID, Verifier: verifierOf("first")}))
+	}
+	run := h.beginImport()
+	h.ok(markCmd(run, wire.SiteMark_SITE_MARK_CLOSE))
+	h.ok(h.importCmd(run, "first", "ada"))
+	expectClosed()
+	open := markCmd(h.beginImport(), wire.SiteMark_SITE_MARK_OPEN)
+	h.ok(open)
+	h.ok(change())
+	h.refuse(wire.Code_CONDITION_FAILED, markCmd(run+second, wire.SiteMark_SITE_MARK_CLOSE))
+
+	leave := markCmd(h.s.Site("shop").ImportRunUS+1, wire.SiteMark_SITE_MARK_LEAVE)
+	h.ok(leave)
+	h.refuse(wire.Code_CONDITION_FAILED, open)
+	expectClosed()
+
+	run = h.beginImport()
+	h.ok(markCmd(run, wire.SiteMark_SITE_MARK_OPEN))
+	h.refuse(wire.Code_CONDITION_FAILED, leave)
+	if skipped := h.ok(confirmCmd(run, "first")).Skipped; len(skipped) != 1 {
+		t.Error("an import has confirmed a login that was changed since the former import")
+	}
 }
 
 func TestImportUndoesNoRequest(t *testing.T) {

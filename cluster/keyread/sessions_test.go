@@ -16,7 +16,7 @@ func TestCommandsWithoutASessionCountForAll(t *testing.T) {
 		"Sleep", "Ack", "CheckImport", "ResetSite",
 	}
 	// These count for each session that they list.
-	withLists := []protoreflect.Name{"Write", "DeliverMessages", "SaveLogin", "EndUserLogins", "EndSiteLogins"}
+	withLists := []protoreflect.Name{"Write", "DeliverMessages", "SaveLogin", "EndUserLogins", "EndSiteLogins", "ConfirmLogins"}
 	p := &sessionProposals{}
 	kinds := (&wire.Command{}).ProtoReflect().Descriptor().Oneofs().ByName("kind").Fields()
 	for i := range kinds.Len() {

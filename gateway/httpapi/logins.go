@@ -36,7 +36,9 @@ type Logins interface {
 	) (_ []loginop.Listed, next string, _ error)
 	EndOne(ctx context.Context, from loginop.Sender, user, handle string) (bool, error)
 	EndAll(ctx context.Context, from loginop.Sender, user, except string) (int, error)
-	Import(context.Context, loginop.Sender, *loginop.Import) (run uint64, next string, _ error)
+	Import(context.Context, loginop.Sender, *loginop.Import) (loginop.ImportResult, error)
+	Match(ctx context.Context, from loginop.Sender, hashes [][]byte, reserve func(*wire.StoredLogin) error) (loginop.Matches, error)
+	Leave(ctx context.Context, site string) error
 }
 
 // The labels of the operations on one login.
@@ -58,6 +60,8 @@ var loginRoutes = []route{
 	{method: http.MethodPost, path: "end-all", label: "login_end_all", needs: mayClose, serve: (*exchange).serveEndAllLogins},
 	{method: http.MethodPost, path: "check", label: "login_check", needs: mayListen, serve: (*exchange).serveCheckLogins},
 	{method: http.MethodPost, path: "import", label: "login_import", needs: mayClose, serve: (*exchange).serveImportLogins},
+	{method: http.MethodPost, path: "match", label: "login_match", needs: mayClose, serve: (*exchange).serveMatchLogins},
+	{method: http.MethodPost, path: "leave", label: "login_leave", needs: mayClose, serve: (*exchange).serveLeaveSite},
 }
 
 // parseLoginPath finds the route of a path that follows /v1/logins/.

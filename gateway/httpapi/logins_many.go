@@ -144,16 +144,69 @@ func (x *exchange) serveImportLogins() error {
 	if err := cmp.Or(decodeOptions(x.body, &step), x.checkBackend()); err != nil {
 		return err
 	}
-	if err := x.caller.Await(x.ctx, admission.WorkAttach+len(step.Logins)*admission.WorkCall); err != nil {
+	if err := x.caller.Await(x.ctx, admission.WorkAttach+(len(step.Logins)+len(step.Confirm))*admission.WorkCall); err != nil {
 		return err
 	}
-	run, next, err := x.api.cfg.Logins.Import(x.ctx, x.loginSender(), &step)
+	res, err := x.api.cfg.Logins.Import(x.ctx, x.loginSender(), &step)
 	if err == nil {
 		x.writeJSON(http.StatusOK, struct {
 			Outcome loginop.Outcome `json:"outcome"`
-			Run     uint64          `json:"run"`
-			Next    string          `json:"next,omitempty"`
-		}{loginop.Done, run, next})
+			loginop.ImportResult
+		}{loginop.Done, res})
+	}
+	return err
+}
+
+type matchedLogin struct {
+	User   string            `json:"user,omitempty"`
+	LeftMS uint64            `json:"left_ms"`
+	Fields map[string][]byte `json:"fields,omitempty"`
+	Value  []byte            `json:"value,omitempty"`
+}
+
+type matchesPage struct {
+	Outcome    loginop.Outcome `json:"outcome"`
+	Cluster    string          `json:"cluster"`
+	ImportedMS uint64          `json:"imported_ms"`
+	Count      uint64          `json:"count"`
+	Logins     []*matchedLogin `json:"logins"`
+}
+
+func (x *exchange) serveMatchLogins() error {
+	var o struct {
+		Hashes [][]byte `json:"hashes"`
+	}
+	if err := cmp.Or(decodeOptions(x.body, &o), x.checkBackend()); err != nil {
+		return err
+	}
+	if err := x.caller.Await(x.ctx, admission.WorkAttach+len(o.Hashes)*admission.WorkCall); err != nil {
+		return err
+	}
+	m, err := x.api.cfg.Logins.Match(x.ctx, x.loginSender(), o.Hashes, x.reserveLogin)
+	if err != nil {
+		return err
+	}
+	page := matchesPage{loginop.Done, m.Cluster, m.ImportedUS / 1000, m.Users, make([]*matchedLogin, len(m.Logins))}
+	for i, res := range m.Logins {
+		if l := res.Login; res.Outcome == loginop.Done {
+			leftMS := max(res.LeftUS/1000, 1) // many stores take 0 for no expiry
+			page.Logins[i] = &matchedLogin{User: l.GetUser(), LeftMS: leftMS, Fields: fieldsOf(l), Value: l.GetValue().GetData()}
+		}
+	}
+	x.writeJSON(http.StatusOK, page)
+	return nil
+}
+
+func (x *exchange) serveLeaveSite() error {
+	if err := cmp.Or(decodeOptions(x.body, &struct{}{}), x.checkBackend()); err != nil {
+		return err
+	}
+	if err := x.caller.Await(x.ctx, admission.WorkAttach); err != nil {
+		return err
+	}
+	err := x.api.cfg.Logins.Leave(x.ctx, x.site)
+	if err == nil {
+		x.writeJSON(http.StatusOK, loginBody{Outcome: loginop.Done})
 	}
 	return err
 }

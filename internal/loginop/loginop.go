@@ -67,9 +67,9 @@ type Result struct {
 	Leader  string // the id of the node that has responded
 	// Handle is the login's id within its site, if the outcome is Done.
 	Handle string
-	// Login and ProlongInUS belong to a load.
-	Login       *wire.StoredLogin
-	ProlongInUS uint64
+	// Login and ProlongInUS belong to a load. A match also has LeftUS.
+	Login               *wire.StoredLogin
+	ProlongInUS, LeftUS uint64
 }
 
 // Watched is a login, with the user that it had when its back end began to watch it.
@@ -84,21 +84,44 @@ type Listed struct {
 	Login  *wire.StoredLogin
 }
 
-// Import is one of the three steps of an import. The first has no run, the next ones have logins, and the last ones have finish.
+// Import is one step of an import. The first has no run, the next ones have Confirm or Logins, and the last ones have Finish.
 type Import struct {
-	Run    uint64     `json:"run"`
-	Logins []Imported `json:"logins"`
-	Finish bool       `json:"finish"`
-	After  string     `json:"after"`
+	Run     uint64     `json:"run"`
+	Live    bool       `json:"live"`
+	Confirm []Imported `json:"confirm"`
+	Logins  []Imported `json:"logins"`
+	Finish  bool       `json:"finish"`
+	After   string     `json:"after"`
+}
+
+// ImportResult is the response to a step of an import.
+type ImportResult struct {
+	Run uint64 `json:"run"`
+	// Confirms is set if all cells have level 7, and so accept Live, Confirm and tags.
+	Confirms bool `json:"confirms,omitempty"`
+	// Send has the indexes of the logins in Confirm that were not confirmed.
+	Send []int `json:"send,omitempty"`
+	// Next is the After of a further last step, if there must be one.
+	Next string `json:"next,omitempty"`
 }
 
 // Imported is a login of another store.
 type Imported struct {
 	CookieSHA256 []byte             `json:"cookie_sha256"`
+	Tag          []byte             `json:"tag"`
 	User         string             `json:"user"`
 	Value        []byte             `json:"value"`
 	Fields       map[string]*[]byte `json:"fields"`
 	TTLMS        uint64             `json:"ttl_ms"`
 	TTLLeftMS    uint64             `json:"ttl_left_ms"`
 	DeadlineMS   uint64             `json:"deadline_ms"`
+}
+
+// Matches is what a site has of the logins in its former store.
+type Matches struct {
+	Cluster    string
+	ImportedUS uint64 // the Unix time of the site's last import or reset
+	Users      uint64 // the number of all its logins that have a user
+	// Logins has the outcome Done or Ended for each of the first hashes.
+	Logins []Result
 }

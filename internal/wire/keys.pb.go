@@ -249,6 +249,7 @@ type LoginOp struct {
 	User          string   `protobuf:"bytes,3,opt,name=user,proto3" json:"user,omitempty"`                          // for a list, instead of verifier: the login must have this user
 	Prolong       bool     `protobuf:"varint,4,opt,name=prolong,proto3" json:"prolong,omitempty"`                   // the read restarts the idle timeout, and returns no StoredLogin
 	OnlyUser      bool     `protobuf:"varint,5,opt,name=only_user,json=onlyUser,proto3" json:"only_user,omitempty"` // the StoredLogin has only its user, and the read is no use of the login
+	IsMatch       bool     `protobuf:"varint,6,opt,name=is_match,json=isMatch,proto3" json:"is_match,omitempty"`    // the read is no use of the login, and the response has left_us
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -309,6 +310,13 @@ func (x *LoginOp) GetProlong() bool {
 func (x *LoginOp) GetOnlyUser() bool {
 	if x != nil {
 		return x.OnlyUser
+	}
+	return false
+}
+
+func (x *LoginOp) GetIsMatch() bool {
+	if x != nil {
+		return x.IsMatch
 	}
 	return false
 }
@@ -398,6 +406,7 @@ type UnownedResp struct {
 	Recovery      uint32       `protobuf:"varint,6,opt,name=recovery,proto3" json:"recovery,omitempty"`
 	Login         *StoredLogin `protobuf:"bytes,7,opt,name=login,proto3" json:"login,omitempty"`
 	ProlongInUs   uint64       `protobuf:"varint,8,opt,name=prolong_in_us,json=prolongInUs,proto3" json:"prolong_in_us,omitempty"` // for so long a prolonging of the login would write nothing
+	LeftUs        uint64       `protobuf:"varint,9,opt,name=left_us,json=leftUs,proto3" json:"left_us,omitempty"`                  // for so long the login would last without a use
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -479,6 +488,13 @@ func (x *UnownedResp) GetLogin() *StoredLogin {
 func (x *UnownedResp) GetProlongInUs() uint64 {
 	if x != nil {
 		return x.ProlongInUs
+	}
+	return 0
+}
+
+func (x *UnownedResp) GetLeftUs() uint64 {
+	if x != nil {
+		return x.LeftUs
 	}
 	return 0
 }
@@ -692,19 +708,20 @@ const file_wire_keys_proto_rawDesc = "" +
 	"\x04call\x18\x02 \x01(\v2\x17.baton.wire.v1.NodeCallR\x04call\x12\x12\n" +
 	"\x04open\x18\x03 \x01(\bR\x04open\x12\x14\n" +
 	"\x05close\x18\x04 \x01(\bR\x05close\x12,\n" +
-	"\x05login\x18\x05 \x01(\v2\x16.baton.wire.v1.LoginOpR\x05login\"\xa0\x01\n" +
+	"\x05login\x18\x05 \x01(\v2\x16.baton.wire.v1.LoginOpR\x05login\"\xbb\x01\n" +
 	"\aLoginOp\x12.\n" +
 	"\x06change\x18\x01 \x01(\v2\x16.baton.wire.v1.CommandR\x06change\x12\x1a\n" +
 	"\bverifier\x18\x02 \x01(\fR\bverifier\x12\x12\n" +
 	"\x04user\x18\x03 \x01(\tR\x04user\x12\x18\n" +
 	"\aprolong\x18\x04 \x01(\bR\aprolong\x12\x1b\n" +
-	"\tonly_user\x18\x05 \x01(\bR\bonlyUser\"\xbe\x01\n" +
+	"\tonly_user\x18\x05 \x01(\bR\bonlyUser\x12\x19\n" +
+	"\bis_match\x18\x06 \x01(\bR\aisMatch\"\xbe\x01\n" +
 	"\vStoredLogin\x12\x12\n" +
 	"\x04user\x18\x01 \x01(\tR\x04user\x12/\n" +
 	"\x05value\x18\x02 \x01(\v2\x19.baton.wire.v1.LoginValueR\x05value\x12-\n" +
 	"\x06fields\x18\x03 \x03(\v2\x15.baton.wire.v1.ChangeR\x06fields\x12\"\n" +
 	"\ruser_since_us\x18\x04 \x01(\x03R\vuserSinceUs\x12\x17\n" +
-	"\aused_us\x18\x05 \x01(\x03R\x06usedUs\"\x8f\x02\n" +
+	"\aused_us\x18\x05 \x01(\x03R\x06usedUs\"\xa8\x02\n" +
 	"\vUnownedResp\x12*\n" +
 	"\x05reply\x18\x01 \x01(\v2\x14.baton.wire.v1.ReplyR\x05reply\x12\x12\n" +
 	"\x04cell\x18\x02 \x01(\rR\x04cell\x12\x12\n" +
@@ -714,7 +731,8 @@ const file_wire_keys_proto_rawDesc = "" +
 	"firstEpoch\x12\x1a\n" +
 	"\brecovery\x18\x06 \x01(\rR\brecovery\x120\n" +
 	"\x05login\x18\a \x01(\v2\x1a.baton.wire.v1.StoredLoginR\x05login\x12\"\n" +
-	"\rprolong_in_us\x18\b \x01(\x04R\vprolongInUs\"B\n" +
+	"\rprolong_in_us\x18\b \x01(\x04R\vprolongInUs\x12\x17\n" +
+	"\aleft_us\x18\t \x01(\x04R\x06leftUs\"B\n" +
 	"\x0fUnownedReadsReq\x12/\n" +
 	"\x05reads\x18\x01 \x03(\v2\x19.baton.wire.v1.UnownedReqR\x05reads\"H\n" +
 	"\x10UnownedReadsResp\x124\n" +

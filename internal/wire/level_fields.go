@@ -14,6 +14,8 @@ import (
 // nodes. A new command declares its level in package store instead. The keys look like "baton.wire.v1.Write.listing"
 // and "baton.wire.v1.TIMER_KIND_STREAM".
 var fieldLevels = map[protoreflect.FullName]uint32{
+	"baton.wire.v1.ImportedLogin.tag":      7,
+	"baton.wire.v1.LoginOp.is_match":       7,
 	"baton.wire.v1.LoginSavesReq.saves":    7,
 	"baton.wire.v1.Message.task_key":       7,
 	"baton.wire.v1.RenewSession.postpones": 7,

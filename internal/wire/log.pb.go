@@ -127,6 +127,53 @@ func (x TimerKind) Number() protoreflect.EnumNumber {
 	return protoreflect.EnumNumber(x)
 }
 
+type SiteMark int32
+
+const (
+	SiteMark_SITE_MARK_UNSPECIFIED SiteMark = 0 // the site stays open or closed
+	SiteMark_SITE_MARK_CLOSE       SiteMark = 1 // the former store still serves
+	SiteMark_SITE_MARK_OPEN        SiteMark = 2 // the last import is complete
+	SiteMark_SITE_MARK_LEAVE       SiteMark = 3 // the former store has taken over again: the site is closed, and no longer counts as having served
+)
+
+// Enum value maps for SiteMark.
+var (
+	SiteMark_name = map[int32]string{
+		0: "SITE_MARK_UNSPECIFIED",
+		1: "SITE_MARK_CLOSE",
+		2: "SITE_MARK_OPEN",
+		3: "SITE_MARK_LEAVE",
+	}
+	SiteMark_value = map[string]int32{
+		"SITE_MARK_UNSPECIFIED": 0,
+		"SITE_MARK_CLOSE":       1,
+		"SITE_MARK_OPEN":        2,
+		"SITE_MARK_LEAVE":       3,
+	}
+)
+
+func (x SiteMark) Enum() *SiteMark {
+	p := new(SiteMark)
+	*p = x
+	return p
+}
+
+func (x SiteMark) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (SiteMark) Descriptor() protoreflect.EnumDescriptor {
+	return file_wire_log_proto_enumTypes[2].Descriptor()
+}
+
+func (SiteMark) Type() protoreflect.EnumType {
+	return &file_wire_log_proto_enumTypes[2]
+}
+
+func (x SiteMark) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
 type Reason int32
 
 const (
@@ -172,11 +219,11 @@ func (x Reason) String() string {
 }
 
 func (Reason) Descriptor() protoreflect.EnumDescriptor {
-	return file_wire_log_proto_enumTypes[2].Descriptor()
+	return file_wire_log_proto_enumTypes[3].Descriptor()
 }
 
 func (Reason) Type() protoreflect.EnumType {
-	return &file_wire_log_proto_enumTypes[2]
+	return &file_wire_log_proto_enumTypes[3]
 }
 
 func (x Reason) Number() protoreflect.EnumNumber {
@@ -220,11 +267,11 @@ func (x JumpWait) String() string {
 }
 
 func (JumpWait) Descriptor() protoreflect.EnumDescriptor {
-	return file_wire_log_proto_enumTypes[3].Descriptor()
+	return file_wire_log_proto_enumTypes[4].Descriptor()
 }
 
 func (JumpWait) Type() protoreflect.EnumType {
-	return &file_wire_log_proto_enumTypes[3]
+	return &file_wire_log_proto_enumTypes[4]
 }
 
 func (x JumpWait) Number() protoreflect.EnumNumber {
@@ -268,11 +315,11 @@ func (x JumpDecision) String() string {
 }
 
 func (JumpDecision) Descriptor() protoreflect.EnumDescriptor {
-	return file_wire_log_proto_enumTypes[4].Descriptor()
+	return file_wire_log_proto_enumTypes[5].Descriptor()
 }
 
 func (JumpDecision) Type() protoreflect.EnumType {
-	return &file_wire_log_proto_enumTypes[4]
+	return &file_wire_log_proto_enumTypes[5]
 }
 
 func (x JumpDecision) Number() protoreflect.EnumNumber {
@@ -312,11 +359,11 @@ func (x JobKind) String() string {
 }
 
 func (JobKind) Descriptor() protoreflect.EnumDescriptor {
-	return file_wire_log_proto_enumTypes[5].Descriptor()
+	return file_wire_log_proto_enumTypes[6].Descriptor()
 }
 
 func (JobKind) Type() protoreflect.EnumType {
-	return &file_wire_log_proto_enumTypes[5]
+	return &file_wire_log_proto_enumTypes[6]
 }
 
 func (x JobKind) Number() protoreflect.EnumNumber {
@@ -367,11 +414,11 @@ func (x JobState) String() string {
 }
 
 func (JobState) Descriptor() protoreflect.EnumDescriptor {
-	return file_wire_log_proto_enumTypes[6].Descriptor()
+	return file_wire_log_proto_enumTypes[7].Descriptor()
 }
 
 func (JobState) Type() protoreflect.EnumType {
-	return &file_wire_log_proto_enumTypes[6]
+	return &file_wire_log_proto_enumTypes[7]
 }
 
 func (x JobState) Number() protoreflect.EnumNumber {
@@ -415,11 +462,11 @@ func (x Placement) String() string {
 }
 
 func (Placement) Descriptor() protoreflect.EnumDescriptor {
-	return file_wire_log_proto_enumTypes[7].Descriptor()
+	return file_wire_log_proto_enumTypes[8].Descriptor()
 }
 
 func (Placement) Type() protoreflect.EnumType {
-	return &file_wire_log_proto_enumTypes[7]
+	return &file_wire_log_proto_enumTypes[8]
 }
 
 func (x Placement) Number() protoreflect.EnumNumber {
@@ -464,11 +511,11 @@ func (x KeyKind) String() string {
 }
 
 func (KeyKind) Descriptor() protoreflect.EnumDescriptor {
-	return file_wire_log_proto_enumTypes[8].Descriptor()
+	return file_wire_log_proto_enumTypes[9].Descriptor()
 }
 
 func (KeyKind) Type() protoreflect.EnumType {
-	return &file_wire_log_proto_enumTypes[8]
+	return &file_wire_log_proto_enumTypes[9]
 }
 
 func (x KeyKind) Number() protoreflect.EnumNumber {
@@ -628,11 +675,11 @@ func (x KeyOpKind) String() string {
 }
 
 func (KeyOpKind) Descriptor() protoreflect.EnumDescriptor {
-	return file_wire_log_proto_enumTypes[9].Descriptor()
+	return file_wire_log_proto_enumTypes[10].Descriptor()
 }
 
 func (KeyOpKind) Type() protoreflect.EnumType {
-	return &file_wire_log_proto_enumTypes[9]
+	return &file_wire_log_proto_enumTypes[10]
 }
 
 func (x KeyOpKind) Number() protoreflect.EnumNumber {
@@ -676,11 +723,11 @@ func (x TokenRole) String() string {
 }
 
 func (TokenRole) Descriptor() protoreflect.EnumDescriptor {
-	return file_wire_log_proto_enumTypes[10].Descriptor()
+	return file_wire_log_proto_enumTypes[11].Descriptor()
 }
 
 func (TokenRole) Type() protoreflect.EnumType {
-	return &file_wire_log_proto_enumTypes[10]
+	return &file_wire_log_proto_enumTypes[11]
 }
 
 func (x TokenRole) Number() protoreflect.EnumNumber {
@@ -729,11 +776,11 @@ func (x Phase) String() string {
 }
 
 func (Phase) Descriptor() protoreflect.EnumDescriptor {
-	return file_wire_log_proto_enumTypes[11].Descriptor()
+	return file_wire_log_proto_enumTypes[12].Descriptor()
 }
 
 func (Phase) Type() protoreflect.EnumType {
-	return &file_wire_log_proto_enumTypes[11]
+	return &file_wire_log_proto_enumTypes[12]
 }
 
 func (x Phase) Number() protoreflect.EnumNumber {
@@ -777,11 +824,11 @@ func (x CellState) String() string {
 }
 
 func (CellState) Descriptor() protoreflect.EnumDescriptor {
-	return file_wire_log_proto_enumTypes[12].Descriptor()
+	return file_wire_log_proto_enumTypes[13].Descriptor()
 }
 
 func (CellState) Type() protoreflect.EnumType {
-	return &file_wire_log_proto_enumTypes[12]
+	return &file_wire_log_proto_enumTypes[13]
 }
 
 func (x CellState) Number() protoreflect.EnumNumber {
@@ -824,11 +871,11 @@ func (x ResolveFailure_Step) String() string {
 }
 
 func (ResolveFailure_Step) Descriptor() protoreflect.EnumDescriptor {
-	return file_wire_log_proto_enumTypes[13].Descriptor()
+	return file_wire_log_proto_enumTypes[14].Descriptor()
 }
 
 func (ResolveFailure_Step) Type() protoreflect.EnumType {
-	return &file_wire_log_proto_enumTypes[13]
+	return &file_wire_log_proto_enumTypes[14]
 }
 
 func (x ResolveFailure_Step) Number() protoreflect.EnumNumber {
@@ -985,6 +1032,8 @@ type Command struct {
 	//	*Command_EndSiteLogins
 	//	*Command_ResetSite
 	//	*Command_CheckImport
+	//	*Command_MarkSite
+	//	*Command_ConfirmLogins
 	Kind          isCommand_Kind `protobuf_oneof:"kind"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1805,6 +1854,24 @@ func (x *Command) GetCheckImport() *CheckImport {
 	return nil
 }
 
+func (x *Command) GetMarkSite() *MarkSite {
+	if x != nil {
+		if x, ok := x.Kind.(*Command_MarkSite); ok {
+			return x.MarkSite
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetConfirmLogins() *ConfirmLogins {
+	if x != nil {
+		if x, ok := x.Kind.(*Command_ConfirmLogins); ok {
+			return x.ConfirmLogins
+		}
+	}
+	return nil
+}
+
 type isCommand_Kind interface {
 	isCommand_Kind()
 }
@@ -2157,6 +2224,14 @@ type Command_CheckImport struct {
 	CheckImport *CheckImport `protobuf:"bytes,712,opt,name=check_import,json=checkImport,proto3,oneof"`
 }
 
+type Command_MarkSite struct {
+	MarkSite *MarkSite `protobuf:"bytes,713,opt,name=mark_site,json=markSite,proto3,oneof"`
+}
+
+type Command_ConfirmLogins struct {
+	ConfirmLogins *ConfirmLogins `protobuf:"bytes,714,opt,name=confirm_logins,json=confirmLogins,proto3,oneof"`
+}
+
 func (*Command_InitCluster) isCommand_Kind() {}
 
 func (*Command_RegisterWorker) isCommand_Kind() {}
@@ -2331,6 +2406,10 @@ func (*Command_ResetSite) isCommand_Kind() {}
 
 func (*Command_CheckImport) isCommand_Kind() {}
 
+func (*Command_MarkSite) isCommand_Kind() {}
+
+func (*Command_ConfirmLogins) isCommand_Kind() {}
+
 // Result is the outcome of one command. A refusal is a code, and is the same on every
 // replica.
 type Result struct {
@@ -2384,10 +2463,11 @@ type Result struct {
 	// Write: the lists of the streams that the owner must close, because their readers have too many unread bytes.
 	SlowStreams []string `protobuf:"bytes,16,rep,name=slow_streams,json=slowStreams,proto3" json:"slow_streams,omitempty"`
 	// Inherit: the indexes of the sessions that it has skipped, in rising order. EndUserLogins: of those in another cell;
-	// cell is then the one to try for the first of them.
+	// cell is then the one to try for the first of them. ConfirmLogins: of the logins that it has not confirmed.
 	Skipped []uint32 `protobuf:"varint,70,rep,packed,name=skipped,proto3" json:"skipped,omitempty"`
 	// EndUserLogins, EndSiteLogins, RecordEndedLogins: the number of logins that have ended.
-	EndedLogins   uint64 `protobuf:"varint,700,opt,name=ended_logins,json=endedLogins,proto3" json:"ended_logins,omitempty"`
+	EndedLogins   uint64     `protobuf:"varint,700,opt,name=ended_logins,json=endedLogins,proto3" json:"ended_logins,omitempty"`
+	Site          *SiteState `protobuf:"bytes,701,opt,name=site,proto3" json:"site,omitempty"` // CheckImport, from level 7 on, also if the site has served
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2583,6 +2663,13 @@ func (x *Result) GetEndedLogins() uint64 {
 		return x.EndedLogins
 	}
 	return 0
+}
+
+func (x *Result) GetSite() *SiteState {
+	if x != nil {
+		return x.Site
+	}
+	return nil
 }
 
 // Location is the result of Locate: the session's owner according to the log.
@@ -7576,6 +7663,7 @@ type ImportedLogin struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	RunUs         uint64                 `protobuf:"varint,1,opt,name=run_us,json=runUs,proto3" json:"run_us,omitempty"`               // numbers the import; see CheckImport
 	TtlLeftUs     uint64                 `protobuf:"varint,2,opt,name=ttl_left_us,json=ttlLeftUs,proto3" json:"ttl_left_us,omitempty"` // what remains of the idle timeout, or 0 for all of it
+	Tag           []byte                 `protobuf:"bytes,3,opt,name=tag,proto3" json:"tag,omitempty"`                                 // stands for the login's user and data in a later ConfirmLogins; it may be empty
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -7617,6 +7705,13 @@ func (x *ImportedLogin) GetTtlLeftUs() uint64 {
 		return x.TtlLeftUs
 	}
 	return 0
+}
+
+func (x *ImportedLogin) GetTag() []byte {
+	if x != nil {
+		return x.Tag
+	}
+	return nil
 }
 
 // LoginValue is the part of a login that a save replaces as a whole.
@@ -8017,6 +8112,256 @@ func (x *CheckImport) GetSite() string {
 	return ""
 }
 
+// SiteState is what one cell knows of a site; see state.Site.
+type SiteState struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	HasServed     bool                   `protobuf:"varint,1,opt,name=has_served,json=hasServed,proto3" json:"has_served,omitempty"`
+	IsClosed      bool                   `protobuf:"varint,2,opt,name=is_closed,json=isClosed,proto3" json:"is_closed,omitempty"`
+	ImportRunUs   uint64                 `protobuf:"varint,3,opt,name=import_run_us,json=importRunUs,proto3" json:"import_run_us,omitempty"`
+	Users         uint64                 `protobuf:"varint,4,opt,name=users,proto3" json:"users,omitempty"` // the number of its logins that have a user
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SiteState) Reset() {
+	*x = SiteState{}
+	mi := &file_wire_log_proto_msgTypes[70]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SiteState) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SiteState) ProtoMessage() {}
+
+func (x *SiteState) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[70]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *SiteState) GetHasServed() bool {
+	if x != nil {
+		return x.HasServed
+	}
+	return false
+}
+
+func (x *SiteState) GetIsClosed() bool {
+	if x != nil {
+		return x.IsClosed
+	}
+	return false
+}
+
+func (x *SiteState) GetImportRunUs() uint64 {
+	if x != nil {
+		return x.ImportRunUs
+	}
+	return 0
+}
+
+func (x *SiteState) GetUsers() uint64 {
+	if x != nil {
+		return x.Users
+	}
+	return 0
+}
+
+// MarkSite makes run_us the number of a site's latest import, and so refuses the commands of earlier ones. Refusals:
+// BAD_REQUEST, RETRY, and CONDITION_FAILED as for an imported login.
+type MarkSite struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Site          string                 `protobuf:"bytes,1,opt,name=site,proto3" json:"site,omitempty"`
+	RunUs         uint64                 `protobuf:"varint,2,opt,name=run_us,json=runUs,proto3" json:"run_us,omitempty"`
+	Mark          SiteMark               `protobuf:"varint,3,opt,name=mark,proto3,enum=baton.wire.v1.SiteMark" json:"mark,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *MarkSite) Reset() {
+	*x = MarkSite{}
+	mi := &file_wire_log_proto_msgTypes[71]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MarkSite) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MarkSite) ProtoMessage() {}
+
+func (x *MarkSite) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[71]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *MarkSite) GetSite() string {
+	if x != nil {
+		return x.Site
+	}
+	return ""
+}
+
+func (x *MarkSite) GetRunUs() uint64 {
+	if x != nil {
+		return x.RunUs
+	}
+	return 0
+}
+
+func (x *MarkSite) GetMark() SiteMark {
+	if x != nil {
+		return x.Mark
+	}
+	return SiteMark_SITE_MARK_UNSPECIFIED
+}
+
+// ConfirmLogins counts logins of an earlier import as part of the import run_us, and replaces their timeouts. It skips those
+// that this cell does not have with the same verifier and tag. Refusals: as for MarkSite.
+type ConfirmLogins struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Site          string                 `protobuf:"bytes,1,opt,name=site,proto3" json:"site,omitempty"`
+	RunUs         uint64                 `protobuf:"varint,2,opt,name=run_us,json=runUs,proto3" json:"run_us,omitempty"`
+	Logins        []*ConfirmedLogin      `protobuf:"bytes,3,rep,name=logins,proto3" json:"logins,omitempty"` // at most ImportedLoginsMax
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ConfirmLogins) Reset() {
+	*x = ConfirmLogins{}
+	mi := &file_wire_log_proto_msgTypes[72]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ConfirmLogins) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ConfirmLogins) ProtoMessage() {}
+
+func (x *ConfirmLogins) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[72]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *ConfirmLogins) GetSite() string {
+	if x != nil {
+		return x.Site
+	}
+	return ""
+}
+
+func (x *ConfirmLogins) GetRunUs() uint64 {
+	if x != nil {
+		return x.RunUs
+	}
+	return 0
+}
+
+func (x *ConfirmLogins) GetLogins() []*ConfirmedLogin {
+	if x != nil {
+		return x.Logins
+	}
+	return nil
+}
+
+// ConfirmedLogin has the fields of the SaveLogin that would import the login again.
+type ConfirmedLogin struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Verifier      []byte                 `protobuf:"bytes,1,opt,name=verifier,proto3" json:"verifier,omitempty"`
+	Tag           []byte                 `protobuf:"bytes,2,opt,name=tag,proto3" json:"tag,omitempty"`
+	TtlUs         uint64                 `protobuf:"varint,3,opt,name=ttl_us,json=ttlUs,proto3" json:"ttl_us,omitempty"`
+	TtlLeftUs     uint64                 `protobuf:"varint,4,opt,name=ttl_left_us,json=ttlLeftUs,proto3" json:"ttl_left_us,omitempty"`
+	DeadlineUs    uint64                 `protobuf:"varint,5,opt,name=deadline_us,json=deadlineUs,proto3" json:"deadline_us,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ConfirmedLogin) Reset() {
+	*x = ConfirmedLogin{}
+	mi := &file_wire_log_proto_msgTypes[73]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ConfirmedLogin) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ConfirmedLogin) ProtoMessage() {}
+
+func (x *ConfirmedLogin) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[73]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *ConfirmedLogin) GetVerifier() []byte {
+	if x != nil {
+		return x.Verifier
+	}
+	return nil
+}
+
+func (x *ConfirmedLogin) GetTag() []byte {
+	if x != nil {
+		return x.Tag
+	}
+	return nil
+}
+
+func (x *ConfirmedLogin) GetTtlUs() uint64 {
+	if x != nil {
+		return x.TtlUs
+	}
+	return 0
+}
+
+func (x *ConfirmedLogin) GetTtlLeftUs() uint64 {
+	if x != nil {
+		return x.TtlLeftUs
+	}
+	return 0
+}
+
+func (x *ConfirmedLogin) GetDeadlineUs() uint64 {
+	if x != nil {
+		return x.DeadlineUs
+	}
+	return 0
+}
+
 // RecordEndedLogins stores the outcome of a request that has ended a user's logins with several commands. If that request has
 // an outcome already, the result is a duplicate with the recorded number. Refusals: BAD_REQUEST, IDEMPOTENCY_KEY_REUSED,
 // OTHER_CELL, RETRY.
@@ -8032,7 +8377,7 @@ type RecordEndedLogins struct {
 
 func (x *RecordEndedLogins) Reset() {
 	*x = RecordEndedLogins{}
-	mi := &file_wire_log_proto_msgTypes[70]
+	mi := &file_wire_log_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8044,7 +8389,7 @@ func (x *RecordEndedLogins) String() string {
 func (*RecordEndedLogins) ProtoMessage() {}
 
 func (x *RecordEndedLogins) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[70]
+	mi := &file_wire_log_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8113,7 +8458,7 @@ type BeginRestore struct {
 
 func (x *BeginRestore) Reset() {
 	*x = BeginRestore{}
-	mi := &file_wire_log_proto_msgTypes[71]
+	mi := &file_wire_log_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8125,7 +8470,7 @@ func (x *BeginRestore) String() string {
 func (*BeginRestore) ProtoMessage() {}
 
 func (x *BeginRestore) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[71]
+	mi := &file_wire_log_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8263,7 +8608,7 @@ type StageRestore struct {
 
 func (x *StageRestore) Reset() {
 	*x = StageRestore{}
-	mi := &file_wire_log_proto_msgTypes[72]
+	mi := &file_wire_log_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8275,7 +8620,7 @@ func (x *StageRestore) String() string {
 func (*StageRestore) ProtoMessage() {}
 
 func (x *StageRestore) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[72]
+	mi := &file_wire_log_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8334,7 +8679,7 @@ type RestorePage struct {
 
 func (x *RestorePage) Reset() {
 	*x = RestorePage{}
-	mi := &file_wire_log_proto_msgTypes[73]
+	mi := &file_wire_log_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8346,7 +8691,7 @@ func (x *RestorePage) String() string {
 func (*RestorePage) ProtoMessage() {}
 
 func (x *RestorePage) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[73]
+	mi := &file_wire_log_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8404,7 +8749,7 @@ type EndRestore struct {
 
 func (x *EndRestore) Reset() {
 	*x = EndRestore{}
-	mi := &file_wire_log_proto_msgTypes[74]
+	mi := &file_wire_log_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8416,7 +8761,7 @@ func (x *EndRestore) String() string {
 func (*EndRestore) ProtoMessage() {}
 
 func (x *EndRestore) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[74]
+	mi := &file_wire_log_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8500,7 +8845,7 @@ type RecordRefusal struct {
 
 func (x *RecordRefusal) Reset() {
 	*x = RecordRefusal{}
-	mi := &file_wire_log_proto_msgTypes[75]
+	mi := &file_wire_log_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8512,7 +8857,7 @@ func (x *RecordRefusal) String() string {
 func (*RecordRefusal) ProtoMessage() {}
 
 func (x *RecordRefusal) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[75]
+	mi := &file_wire_log_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8578,7 +8923,7 @@ type OpenKeys struct {
 
 func (x *OpenKeys) Reset() {
 	*x = OpenKeys{}
-	mi := &file_wire_log_proto_msgTypes[76]
+	mi := &file_wire_log_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8590,7 +8935,7 @@ func (x *OpenKeys) String() string {
 func (*OpenKeys) ProtoMessage() {}
 
 func (x *OpenKeys) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[76]
+	mi := &file_wire_log_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8633,7 +8978,7 @@ type Assign struct {
 
 func (x *Assign) Reset() {
 	*x = Assign{}
-	mi := &file_wire_log_proto_msgTypes[77]
+	mi := &file_wire_log_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8645,7 +8990,7 @@ func (x *Assign) String() string {
 func (*Assign) ProtoMessage() {}
 
 func (x *Assign) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[77]
+	mi := &file_wire_log_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8720,7 +9065,7 @@ type Inherit struct {
 
 func (x *Inherit) Reset() {
 	*x = Inherit{}
-	mi := &file_wire_log_proto_msgTypes[78]
+	mi := &file_wire_log_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8732,7 +9077,7 @@ func (x *Inherit) String() string {
 func (*Inherit) ProtoMessage() {}
 
 func (x *Inherit) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[78]
+	mi := &file_wire_log_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8793,7 +9138,7 @@ type Expire struct {
 
 func (x *Expire) Reset() {
 	*x = Expire{}
-	mi := &file_wire_log_proto_msgTypes[79]
+	mi := &file_wire_log_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8805,7 +9150,7 @@ func (x *Expire) String() string {
 func (*Expire) ProtoMessage() {}
 
 func (x *Expire) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[79]
+	mi := &file_wire_log_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8861,7 +9206,7 @@ type BeginMigration struct {
 
 func (x *BeginMigration) Reset() {
 	*x = BeginMigration{}
-	mi := &file_wire_log_proto_msgTypes[80]
+	mi := &file_wire_log_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8873,7 +9218,7 @@ func (x *BeginMigration) String() string {
 func (*BeginMigration) ProtoMessage() {}
 
 func (x *BeginMigration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[80]
+	mi := &file_wire_log_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8986,7 +9331,7 @@ type Label struct {
 
 func (x *Label) Reset() {
 	*x = Label{}
-	mi := &file_wire_log_proto_msgTypes[81]
+	mi := &file_wire_log_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8998,7 +9343,7 @@ func (x *Label) String() string {
 func (*Label) ProtoMessage() {}
 
 func (x *Label) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[81]
+	mi := &file_wire_log_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9039,7 +9384,7 @@ type CommitPivot struct {
 
 func (x *CommitPivot) Reset() {
 	*x = CommitPivot{}
-	mi := &file_wire_log_proto_msgTypes[82]
+	mi := &file_wire_log_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9051,7 +9396,7 @@ func (x *CommitPivot) String() string {
 func (*CommitPivot) ProtoMessage() {}
 
 func (x *CommitPivot) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[82]
+	mi := &file_wire_log_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9117,7 +9462,7 @@ type BatchedPivot struct {
 
 func (x *BatchedPivot) Reset() {
 	*x = BatchedPivot{}
-	mi := &file_wire_log_proto_msgTypes[83]
+	mi := &file_wire_log_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9129,7 +9474,7 @@ func (x *BatchedPivot) String() string {
 func (*BatchedPivot) ProtoMessage() {}
 
 func (x *BatchedPivot) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[83]
+	mi := &file_wire_log_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9178,7 +9523,7 @@ type AbortMigration struct {
 
 func (x *AbortMigration) Reset() {
 	*x = AbortMigration{}
-	mi := &file_wire_log_proto_msgTypes[84]
+	mi := &file_wire_log_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9190,7 +9535,7 @@ func (x *AbortMigration) String() string {
 func (*AbortMigration) ProtoMessage() {}
 
 func (x *AbortMigration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[84]
+	mi := &file_wire_log_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9226,7 +9571,7 @@ type EndMigration struct {
 
 func (x *EndMigration) Reset() {
 	*x = EndMigration{}
-	mi := &file_wire_log_proto_msgTypes[85]
+	mi := &file_wire_log_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9238,7 +9583,7 @@ func (x *EndMigration) String() string {
 func (*EndMigration) ProtoMessage() {}
 
 func (x *EndMigration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[85]
+	mi := &file_wire_log_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9285,7 +9630,7 @@ type MoveIdle struct {
 
 func (x *MoveIdle) Reset() {
 	*x = MoveIdle{}
-	mi := &file_wire_log_proto_msgTypes[86]
+	mi := &file_wire_log_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9297,7 +9642,7 @@ func (x *MoveIdle) String() string {
 func (*MoveIdle) ProtoMessage() {}
 
 func (x *MoveIdle) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[86]
+	mi := &file_wire_log_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9364,7 +9709,7 @@ type Sleep struct {
 
 func (x *Sleep) Reset() {
 	*x = Sleep{}
-	mi := &file_wire_log_proto_msgTypes[87]
+	mi := &file_wire_log_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9376,7 +9721,7 @@ func (x *Sleep) String() string {
 func (*Sleep) ProtoMessage() {}
 
 func (x *Sleep) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[87]
+	mi := &file_wire_log_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9427,7 +9772,7 @@ type ReportDisk struct {
 
 func (x *ReportDisk) Reset() {
 	*x = ReportDisk{}
-	mi := &file_wire_log_proto_msgTypes[88]
+	mi := &file_wire_log_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9439,7 +9784,7 @@ func (x *ReportDisk) String() string {
 func (*ReportDisk) ProtoMessage() {}
 
 func (x *ReportDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[88]
+	mi := &file_wire_log_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9476,7 +9821,7 @@ type ReportLag struct {
 
 func (x *ReportLag) Reset() {
 	*x = ReportLag{}
-	mi := &file_wire_log_proto_msgTypes[89]
+	mi := &file_wire_log_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9488,7 +9833,7 @@ func (x *ReportLag) String() string {
 func (*ReportLag) ProtoMessage() {}
 
 func (x *ReportLag) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[89]
+	mi := &file_wire_log_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9526,7 +9871,7 @@ type ReportApps struct {
 
 func (x *ReportApps) Reset() {
 	*x = ReportApps{}
-	mi := &file_wire_log_proto_msgTypes[90]
+	mi := &file_wire_log_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9538,7 +9883,7 @@ func (x *ReportApps) String() string {
 func (*ReportApps) ProtoMessage() {}
 
 func (x *ReportApps) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[90]
+	mi := &file_wire_log_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9580,7 +9925,7 @@ type ReadMarker struct {
 
 func (x *ReadMarker) Reset() {
 	*x = ReadMarker{}
-	mi := &file_wire_log_proto_msgTypes[91]
+	mi := &file_wire_log_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9592,7 +9937,7 @@ func (x *ReadMarker) String() string {
 func (*ReadMarker) ProtoMessage() {}
 
 func (x *ReadMarker) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[91]
+	mi := &file_wire_log_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9619,7 +9964,7 @@ type Locate struct {
 
 func (x *Locate) Reset() {
 	*x = Locate{}
-	mi := &file_wire_log_proto_msgTypes[92]
+	mi := &file_wire_log_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9631,7 +9976,7 @@ func (x *Locate) String() string {
 func (*Locate) ProtoMessage() {}
 
 func (x *Locate) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[92]
+	mi := &file_wire_log_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9657,7 +10002,7 @@ type Tick struct {
 
 func (x *Tick) Reset() {
 	*x = Tick{}
-	mi := &file_wire_log_proto_msgTypes[93]
+	mi := &file_wire_log_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9669,7 +10014,7 @@ func (x *Tick) String() string {
 func (*Tick) ProtoMessage() {}
 
 func (x *Tick) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[93]
+	mi := &file_wire_log_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9702,7 +10047,7 @@ type SyncTime struct {
 
 func (x *SyncTime) Reset() {
 	*x = SyncTime{}
-	mi := &file_wire_log_proto_msgTypes[94]
+	mi := &file_wire_log_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9714,7 +10059,7 @@ func (x *SyncTime) String() string {
 func (*SyncTime) ProtoMessage() {}
 
 func (x *SyncTime) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[94]
+	mi := &file_wire_log_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9794,7 +10139,7 @@ type VoterClock struct {
 
 func (x *VoterClock) Reset() {
 	*x = VoterClock{}
-	mi := &file_wire_log_proto_msgTypes[95]
+	mi := &file_wire_log_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9806,7 +10151,7 @@ func (x *VoterClock) String() string {
 func (*VoterClock) ProtoMessage() {}
 
 func (x *VoterClock) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[95]
+	mi := &file_wire_log_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9857,7 +10202,7 @@ type Pace struct {
 
 func (x *Pace) Reset() {
 	*x = Pace{}
-	mi := &file_wire_log_proto_msgTypes[96]
+	mi := &file_wire_log_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9869,7 +10214,7 @@ func (x *Pace) String() string {
 func (*Pace) ProtoMessage() {}
 
 func (x *Pace) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[96]
+	mi := &file_wire_log_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9914,7 +10259,7 @@ type PlannedMove struct {
 
 func (x *PlannedMove) Reset() {
 	*x = PlannedMove{}
-	mi := &file_wire_log_proto_msgTypes[97]
+	mi := &file_wire_log_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9926,7 +10271,7 @@ func (x *PlannedMove) String() string {
 func (*PlannedMove) ProtoMessage() {}
 
 func (x *PlannedMove) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[97]
+	mi := &file_wire_log_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9981,7 +10326,7 @@ type StartJob struct {
 
 func (x *StartJob) Reset() {
 	*x = StartJob{}
-	mi := &file_wire_log_proto_msgTypes[98]
+	mi := &file_wire_log_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9993,7 +10338,7 @@ func (x *StartJob) String() string {
 func (*StartJob) ProtoMessage() {}
 
 func (x *StartJob) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[98]
+	mi := &file_wire_log_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10102,7 +10447,7 @@ type UpdateJob struct {
 
 func (x *UpdateJob) Reset() {
 	*x = UpdateJob{}
-	mi := &file_wire_log_proto_msgTypes[99]
+	mi := &file_wire_log_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10114,7 +10459,7 @@ func (x *UpdateJob) String() string {
 func (*UpdateJob) ProtoMessage() {}
 
 func (x *UpdateJob) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[99]
+	mi := &file_wire_log_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10176,7 +10521,7 @@ type EndJob struct {
 
 func (x *EndJob) Reset() {
 	*x = EndJob{}
-	mi := &file_wire_log_proto_msgTypes[100]
+	mi := &file_wire_log_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10188,7 +10533,7 @@ func (x *EndJob) String() string {
 func (*EndJob) ProtoMessage() {}
 
 func (x *EndJob) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[100]
+	mi := &file_wire_log_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10256,7 +10601,7 @@ type RotateKeys struct {
 
 func (x *RotateKeys) Reset() {
 	*x = RotateKeys{}
-	mi := &file_wire_log_proto_msgTypes[101]
+	mi := &file_wire_log_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10268,7 +10613,7 @@ func (x *RotateKeys) String() string {
 func (*RotateKeys) ProtoMessage() {}
 
 func (x *RotateKeys) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[101]
+	mi := &file_wire_log_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10332,7 +10677,7 @@ type MakeJoinToken struct {
 
 func (x *MakeJoinToken) Reset() {
 	*x = MakeJoinToken{}
-	mi := &file_wire_log_proto_msgTypes[102]
+	mi := &file_wire_log_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10344,7 +10689,7 @@ func (x *MakeJoinToken) String() string {
 func (*MakeJoinToken) ProtoMessage() {}
 
 func (x *MakeJoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[102]
+	mi := &file_wire_log_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10419,7 +10764,7 @@ type UseJoinToken struct {
 
 func (x *UseJoinToken) Reset() {
 	*x = UseJoinToken{}
-	mi := &file_wire_log_proto_msgTypes[103]
+	mi := &file_wire_log_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10431,7 +10776,7 @@ func (x *UseJoinToken) String() string {
 func (*UseJoinToken) ProtoMessage() {}
 
 func (x *UseJoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[103]
+	mi := &file_wire_log_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10481,7 +10826,7 @@ type RevokeJoinToken struct {
 
 func (x *RevokeJoinToken) Reset() {
 	*x = RevokeJoinToken{}
-	mi := &file_wire_log_proto_msgTypes[104]
+	mi := &file_wire_log_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10493,7 +10838,7 @@ func (x *RevokeJoinToken) String() string {
 func (*RevokeJoinToken) ProtoMessage() {}
 
 func (x *RevokeJoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[104]
+	mi := &file_wire_log_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10535,7 +10880,7 @@ type KeyWrite struct {
 
 func (x *KeyWrite) Reset() {
 	*x = KeyWrite{}
-	mi := &file_wire_log_proto_msgTypes[105]
+	mi := &file_wire_log_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10547,7 +10892,7 @@ func (x *KeyWrite) String() string {
 func (*KeyWrite) ProtoMessage() {}
 
 func (x *KeyWrite) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[105]
+	mi := &file_wire_log_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10644,7 +10989,7 @@ type KeyOp struct {
 
 func (x *KeyOp) Reset() {
 	*x = KeyOp{}
-	mi := &file_wire_log_proto_msgTypes[106]
+	mi := &file_wire_log_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10656,7 +11001,7 @@ func (x *KeyOp) String() string {
 func (*KeyOp) ProtoMessage() {}
 
 func (x *KeyOp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[106]
+	mi := &file_wire_log_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10748,7 +11093,7 @@ type KeyReply struct {
 
 func (x *KeyReply) Reset() {
 	*x = KeyReply{}
-	mi := &file_wire_log_proto_msgTypes[107]
+	mi := &file_wire_log_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10760,7 +11105,7 @@ func (x *KeyReply) String() string {
 func (*KeyReply) ProtoMessage() {}
 
 func (x *KeyReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[107]
+	mi := &file_wire_log_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10819,7 +11164,7 @@ type KeyAnswer struct {
 
 func (x *KeyAnswer) Reset() {
 	*x = KeyAnswer{}
-	mi := &file_wire_log_proto_msgTypes[108]
+	mi := &file_wire_log_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10831,7 +11176,7 @@ func (x *KeyAnswer) String() string {
 func (*KeyAnswer) ProtoMessage() {}
 
 func (x *KeyAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[108]
+	mi := &file_wire_log_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10891,7 +11236,7 @@ type KeyRow struct {
 
 func (x *KeyRow) Reset() {
 	*x = KeyRow{}
-	mi := &file_wire_log_proto_msgTypes[109]
+	mi := &file_wire_log_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10903,7 +11248,7 @@ func (x *KeyRow) String() string {
 func (*KeyRow) ProtoMessage() {}
 
 func (x *KeyRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[109]
+	mi := &file_wire_log_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11003,7 +11348,7 @@ type KeyHistory struct {
 
 func (x *KeyHistory) Reset() {
 	*x = KeyHistory{}
-	mi := &file_wire_log_proto_msgTypes[110]
+	mi := &file_wire_log_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11015,7 +11360,7 @@ func (x *KeyHistory) String() string {
 func (*KeyHistory) ProtoMessage() {}
 
 func (x *KeyHistory) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[110]
+	mi := &file_wire_log_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11057,7 +11402,7 @@ type KeyRemoval struct {
 
 func (x *KeyRemoval) Reset() {
 	*x = KeyRemoval{}
-	mi := &file_wire_log_proto_msgTypes[111]
+	mi := &file_wire_log_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11069,7 +11414,7 @@ func (x *KeyRemoval) String() string {
 func (*KeyRemoval) ProtoMessage() {}
 
 func (x *KeyRemoval) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[111]
+	mi := &file_wire_log_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11108,7 +11453,7 @@ type KeyWriter struct {
 
 func (x *KeyWriter) Reset() {
 	*x = KeyWriter{}
-	mi := &file_wire_log_proto_msgTypes[112]
+	mi := &file_wire_log_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11120,7 +11465,7 @@ func (x *KeyWriter) String() string {
 func (*KeyWriter) ProtoMessage() {}
 
 func (x *KeyWriter) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[112]
+	mi := &file_wire_log_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11176,7 +11521,7 @@ type KeyAnswered struct {
 
 func (x *KeyAnswered) Reset() {
 	*x = KeyAnswered{}
-	mi := &file_wire_log_proto_msgTypes[113]
+	mi := &file_wire_log_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11188,7 +11533,7 @@ func (x *KeyAnswered) String() string {
 func (*KeyAnswered) ProtoMessage() {}
 
 func (x *KeyAnswered) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[113]
+	mi := &file_wire_log_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11234,7 +11579,7 @@ type SetLimits struct {
 
 func (x *SetLimits) Reset() {
 	*x = SetLimits{}
-	mi := &file_wire_log_proto_msgTypes[114]
+	mi := &file_wire_log_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11246,7 +11591,7 @@ func (x *SetLimits) String() string {
 func (*SetLimits) ProtoMessage() {}
 
 func (x *SetLimits) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[114]
+	mi := &file_wire_log_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11344,7 +11689,7 @@ type AccessRules struct {
 
 func (x *AccessRules) Reset() {
 	*x = AccessRules{}
-	mi := &file_wire_log_proto_msgTypes[115]
+	mi := &file_wire_log_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11356,7 +11701,7 @@ func (x *AccessRules) String() string {
 func (*AccessRules) ProtoMessage() {}
 
 func (x *AccessRules) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[115]
+	mi := &file_wire_log_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11386,7 +11731,7 @@ type AccessRule struct {
 
 func (x *AccessRule) Reset() {
 	*x = AccessRule{}
-	mi := &file_wire_log_proto_msgTypes[116]
+	mi := &file_wire_log_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11398,7 +11743,7 @@ func (x *AccessRule) String() string {
 func (*AccessRule) ProtoMessage() {}
 
 func (x *AccessRule) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[116]
+	mi := &file_wire_log_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11447,7 +11792,7 @@ type Tuning struct {
 
 func (x *Tuning) Reset() {
 	*x = Tuning{}
-	mi := &file_wire_log_proto_msgTypes[117]
+	mi := &file_wire_log_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11459,7 +11804,7 @@ func (x *Tuning) String() string {
 func (*Tuning) ProtoMessage() {}
 
 func (x *Tuning) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[117]
+	mi := &file_wire_log_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11530,7 +11875,7 @@ type Quota struct {
 
 func (x *Quota) Reset() {
 	*x = Quota{}
-	mi := &file_wire_log_proto_msgTypes[118]
+	mi := &file_wire_log_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11542,7 +11887,7 @@ func (x *Quota) String() string {
 func (*Quota) ProtoMessage() {}
 
 func (x *Quota) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[118]
+	mi := &file_wire_log_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11581,7 +11926,7 @@ type KeyQuota struct {
 
 func (x *KeyQuota) Reset() {
 	*x = KeyQuota{}
-	mi := &file_wire_log_proto_msgTypes[119]
+	mi := &file_wire_log_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11593,7 +11938,7 @@ func (x *KeyQuota) String() string {
 func (*KeyQuota) ProtoMessage() {}
 
 func (x *KeyQuota) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[119]
+	mi := &file_wire_log_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11639,7 +11984,7 @@ type NoteAct struct {
 
 func (x *NoteAct) Reset() {
 	*x = NoteAct{}
-	mi := &file_wire_log_proto_msgTypes[120]
+	mi := &file_wire_log_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11651,7 +11996,7 @@ func (x *NoteAct) String() string {
 func (*NoteAct) ProtoMessage() {}
 
 func (x *NoteAct) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[120]
+	mi := &file_wire_log_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11708,7 +12053,7 @@ type Revoke struct {
 
 func (x *Revoke) Reset() {
 	*x = Revoke{}
-	mi := &file_wire_log_proto_msgTypes[121]
+	mi := &file_wire_log_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11720,7 +12065,7 @@ func (x *Revoke) String() string {
 func (*Revoke) ProtoMessage() {}
 
 func (x *Revoke) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[121]
+	mi := &file_wire_log_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11793,7 +12138,7 @@ type APIToken struct {
 
 func (x *APIToken) Reset() {
 	*x = APIToken{}
-	mi := &file_wire_log_proto_msgTypes[122]
+	mi := &file_wire_log_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11805,7 +12150,7 @@ func (x *APIToken) String() string {
 func (*APIToken) ProtoMessage() {}
 
 func (x *APIToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[122]
+	mi := &file_wire_log_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11906,7 +12251,7 @@ type CreateAPIToken struct {
 
 func (x *CreateAPIToken) Reset() {
 	*x = CreateAPIToken{}
-	mi := &file_wire_log_proto_msgTypes[123]
+	mi := &file_wire_log_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11918,7 +12263,7 @@ func (x *CreateAPIToken) String() string {
 func (*CreateAPIToken) ProtoMessage() {}
 
 func (x *CreateAPIToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[123]
+	mi := &file_wire_log_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11962,7 +12307,7 @@ type Maker struct {
 
 func (x *Maker) Reset() {
 	*x = Maker{}
-	mi := &file_wire_log_proto_msgTypes[124]
+	mi := &file_wire_log_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11974,7 +12319,7 @@ func (x *Maker) String() string {
 func (*Maker) ProtoMessage() {}
 
 func (x *Maker) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[124]
+	mi := &file_wire_log_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12011,7 +12356,7 @@ type Trust struct {
 
 func (x *Trust) Reset() {
 	*x = Trust{}
-	mi := &file_wire_log_proto_msgTypes[125]
+	mi := &file_wire_log_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12023,7 +12368,7 @@ func (x *Trust) String() string {
 func (*Trust) ProtoMessage() {}
 
 func (x *Trust) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[125]
+	mi := &file_wire_log_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12080,7 +12425,7 @@ type Credential struct {
 
 func (x *Credential) Reset() {
 	*x = Credential{}
-	mi := &file_wire_log_proto_msgTypes[126]
+	mi := &file_wire_log_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12092,7 +12437,7 @@ func (x *Credential) String() string {
 func (*Credential) ProtoMessage() {}
 
 func (x *Credential) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[126]
+	mi := &file_wire_log_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12214,7 +12559,7 @@ type Succession struct {
 
 func (x *Succession) Reset() {
 	*x = Succession{}
-	mi := &file_wire_log_proto_msgTypes[127]
+	mi := &file_wire_log_proto_msgTypes[131]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12226,7 +12571,7 @@ func (x *Succession) String() string {
 func (*Succession) ProtoMessage() {}
 
 func (x *Succession) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[127]
+	mi := &file_wire_log_proto_msgTypes[131]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12276,7 +12621,7 @@ type SealedKeys struct {
 
 func (x *SealedKeys) Reset() {
 	*x = SealedKeys{}
-	mi := &file_wire_log_proto_msgTypes[128]
+	mi := &file_wire_log_proto_msgTypes[132]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12288,7 +12633,7 @@ func (x *SealedKeys) String() string {
 func (*SealedKeys) ProtoMessage() {}
 
 func (x *SealedKeys) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[128]
+	mi := &file_wire_log_proto_msgTypes[132]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12336,7 +12681,7 @@ type BackupPolicy struct {
 
 func (x *BackupPolicy) Reset() {
 	*x = BackupPolicy{}
-	mi := &file_wire_log_proto_msgTypes[129]
+	mi := &file_wire_log_proto_msgTypes[133]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12348,7 +12693,7 @@ func (x *BackupPolicy) String() string {
 func (*BackupPolicy) ProtoMessage() {}
 
 func (x *BackupPolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[129]
+	mi := &file_wire_log_proto_msgTypes[133]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12462,7 +12807,7 @@ type BackupMakers struct {
 
 func (x *BackupMakers) Reset() {
 	*x = BackupMakers{}
-	mi := &file_wire_log_proto_msgTypes[130]
+	mi := &file_wire_log_proto_msgTypes[134]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12474,7 +12819,7 @@ func (x *BackupMakers) String() string {
 func (*BackupMakers) ProtoMessage() {}
 
 func (x *BackupMakers) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[130]
+	mi := &file_wire_log_proto_msgTypes[134]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12517,7 +12862,7 @@ type BackupPause struct {
 
 func (x *BackupPause) Reset() {
 	*x = BackupPause{}
-	mi := &file_wire_log_proto_msgTypes[131]
+	mi := &file_wire_log_proto_msgTypes[135]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12529,7 +12874,7 @@ func (x *BackupPause) String() string {
 func (*BackupPause) ProtoMessage() {}
 
 func (x *BackupPause) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[131]
+	mi := &file_wire_log_proto_msgTypes[135]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12567,7 +12912,7 @@ type SetBackupPolicy struct {
 
 func (x *SetBackupPolicy) Reset() {
 	*x = SetBackupPolicy{}
-	mi := &file_wire_log_proto_msgTypes[132]
+	mi := &file_wire_log_proto_msgTypes[136]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12579,7 +12924,7 @@ func (x *SetBackupPolicy) String() string {
 func (*SetBackupPolicy) ProtoMessage() {}
 
 func (x *SetBackupPolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[132]
+	mi := &file_wire_log_proto_msgTypes[136]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12634,7 +12979,7 @@ type ArchiveProgress struct {
 
 func (x *ArchiveProgress) Reset() {
 	*x = ArchiveProgress{}
-	mi := &file_wire_log_proto_msgTypes[133]
+	mi := &file_wire_log_proto_msgTypes[137]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12646,7 +12991,7 @@ func (x *ArchiveProgress) String() string {
 func (*ArchiveProgress) ProtoMessage() {}
 
 func (x *ArchiveProgress) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[133]
+	mi := &file_wire_log_proto_msgTypes[137]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12786,7 +13131,7 @@ type ArchiveManifest struct {
 
 func (x *ArchiveManifest) Reset() {
 	*x = ArchiveManifest{}
-	mi := &file_wire_log_proto_msgTypes[134]
+	mi := &file_wire_log_proto_msgTypes[138]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12798,7 +13143,7 @@ func (x *ArchiveManifest) String() string {
 func (*ArchiveManifest) ProtoMessage() {}
 
 func (x *ArchiveManifest) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[134]
+	mi := &file_wire_log_proto_msgTypes[138]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12878,7 +13223,7 @@ type ArchiveSpan struct {
 
 func (x *ArchiveSpan) Reset() {
 	*x = ArchiveSpan{}
-	mi := &file_wire_log_proto_msgTypes[135]
+	mi := &file_wire_log_proto_msgTypes[139]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12890,7 +13235,7 @@ func (x *ArchiveSpan) String() string {
 func (*ArchiveSpan) ProtoMessage() {}
 
 func (x *ArchiveSpan) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[135]
+	mi := &file_wire_log_proto_msgTypes[139]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12944,7 +13289,7 @@ type ArchiveClock struct {
 
 func (x *ArchiveClock) Reset() {
 	*x = ArchiveClock{}
-	mi := &file_wire_log_proto_msgTypes[136]
+	mi := &file_wire_log_proto_msgTypes[140]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12956,7 +13301,7 @@ func (x *ArchiveClock) String() string {
 func (*ArchiveClock) ProtoMessage() {}
 
 func (x *ArchiveClock) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[136]
+	mi := &file_wire_log_proto_msgTypes[140]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13014,7 +13359,7 @@ type TimeDoubt struct {
 
 func (x *TimeDoubt) Reset() {
 	*x = TimeDoubt{}
-	mi := &file_wire_log_proto_msgTypes[137]
+	mi := &file_wire_log_proto_msgTypes[141]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13026,7 +13371,7 @@ func (x *TimeDoubt) String() string {
 func (*TimeDoubt) ProtoMessage() {}
 
 func (x *TimeDoubt) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[137]
+	mi := &file_wire_log_proto_msgTypes[141]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13073,7 +13418,7 @@ type ArchiveInspection struct {
 
 func (x *ArchiveInspection) Reset() {
 	*x = ArchiveInspection{}
-	mi := &file_wire_log_proto_msgTypes[138]
+	mi := &file_wire_log_proto_msgTypes[142]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13085,7 +13430,7 @@ func (x *ArchiveInspection) String() string {
 func (*ArchiveInspection) ProtoMessage() {}
 
 func (x *ArchiveInspection) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[138]
+	mi := &file_wire_log_proto_msgTypes[142]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13161,7 +13506,7 @@ type NoteArchive struct {
 
 func (x *NoteArchive) Reset() {
 	*x = NoteArchive{}
-	mi := &file_wire_log_proto_msgTypes[139]
+	mi := &file_wire_log_proto_msgTypes[143]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13173,7 +13518,7 @@ func (x *NoteArchive) String() string {
 func (*NoteArchive) ProtoMessage() {}
 
 func (x *NoteArchive) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[139]
+	mi := &file_wire_log_proto_msgTypes[143]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13365,7 +13710,7 @@ type ArchivedFile struct {
 
 func (x *ArchivedFile) Reset() {
 	*x = ArchivedFile{}
-	mi := &file_wire_log_proto_msgTypes[140]
+	mi := &file_wire_log_proto_msgTypes[144]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13377,7 +13722,7 @@ func (x *ArchivedFile) String() string {
 func (*ArchivedFile) ProtoMessage() {}
 
 func (x *ArchivedFile) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[140]
+	mi := &file_wire_log_proto_msgTypes[144]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13438,7 +13783,7 @@ type SegmentRecord struct {
 
 func (x *SegmentRecord) Reset() {
 	*x = SegmentRecord{}
-	mi := &file_wire_log_proto_msgTypes[141]
+	mi := &file_wire_log_proto_msgTypes[145]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13450,7 +13795,7 @@ func (x *SegmentRecord) String() string {
 func (*SegmentRecord) ProtoMessage() {}
 
 func (x *SegmentRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[141]
+	mi := &file_wire_log_proto_msgTypes[145]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13528,7 +13873,7 @@ type SegmentBegin struct {
 
 func (x *SegmentBegin) Reset() {
 	*x = SegmentBegin{}
-	mi := &file_wire_log_proto_msgTypes[142]
+	mi := &file_wire_log_proto_msgTypes[146]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13540,7 +13885,7 @@ func (x *SegmentBegin) String() string {
 func (*SegmentBegin) ProtoMessage() {}
 
 func (x *SegmentBegin) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[142]
+	mi := &file_wire_log_proto_msgTypes[146]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13584,7 +13929,7 @@ type SegmentEntry struct {
 
 func (x *SegmentEntry) Reset() {
 	*x = SegmentEntry{}
-	mi := &file_wire_log_proto_msgTypes[143]
+	mi := &file_wire_log_proto_msgTypes[147]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13596,7 +13941,7 @@ func (x *SegmentEntry) String() string {
 func (*SegmentEntry) ProtoMessage() {}
 
 func (x *SegmentEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[143]
+	mi := &file_wire_log_proto_msgTypes[147]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13640,7 +13985,7 @@ type SegmentEnd struct {
 
 func (x *SegmentEnd) Reset() {
 	*x = SegmentEnd{}
-	mi := &file_wire_log_proto_msgTypes[144]
+	mi := &file_wire_log_proto_msgTypes[148]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13652,7 +13997,7 @@ func (x *SegmentEnd) String() string {
 func (*SegmentEnd) ProtoMessage() {}
 
 func (x *SegmentEnd) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[144]
+	mi := &file_wire_log_proto_msgTypes[148]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13702,7 +14047,7 @@ type SetTrust struct {
 
 func (x *SetTrust) Reset() {
 	*x = SetTrust{}
-	mi := &file_wire_log_proto_msgTypes[145]
+	mi := &file_wire_log_proto_msgTypes[149]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13714,7 +14059,7 @@ func (x *SetTrust) String() string {
 func (*SetTrust) ProtoMessage() {}
 
 func (x *SetTrust) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[145]
+	mi := &file_wire_log_proto_msgTypes[149]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13753,7 +14098,7 @@ type LockOut struct {
 
 func (x *LockOut) Reset() {
 	*x = LockOut{}
-	mi := &file_wire_log_proto_msgTypes[146]
+	mi := &file_wire_log_proto_msgTypes[150]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13765,7 +14110,7 @@ func (x *LockOut) String() string {
 func (*LockOut) ProtoMessage() {}
 
 func (x *LockOut) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[146]
+	mi := &file_wire_log_proto_msgTypes[150]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13814,7 +14159,7 @@ type RevokeAPIToken struct {
 
 func (x *RevokeAPIToken) Reset() {
 	*x = RevokeAPIToken{}
-	mi := &file_wire_log_proto_msgTypes[147]
+	mi := &file_wire_log_proto_msgTypes[151]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13826,7 +14171,7 @@ func (x *RevokeAPIToken) String() string {
 func (*RevokeAPIToken) ProtoMessage() {}
 
 func (x *RevokeAPIToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[147]
+	mi := &file_wire_log_proto_msgTypes[151]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13858,7 +14203,7 @@ type LiftRevocation struct {
 
 func (x *LiftRevocation) Reset() {
 	*x = LiftRevocation{}
-	mi := &file_wire_log_proto_msgTypes[148]
+	mi := &file_wire_log_proto_msgTypes[152]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13870,7 +14215,7 @@ func (x *LiftRevocation) String() string {
 func (*LiftRevocation) ProtoMessage() {}
 
 func (x *LiftRevocation) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[148]
+	mi := &file_wire_log_proto_msgTypes[152]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13917,7 +14262,7 @@ type ReplaceSecret struct {
 
 func (x *ReplaceSecret) Reset() {
 	*x = ReplaceSecret{}
-	mi := &file_wire_log_proto_msgTypes[149]
+	mi := &file_wire_log_proto_msgTypes[153]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13929,7 +14274,7 @@ func (x *ReplaceSecret) String() string {
 func (*ReplaceSecret) ProtoMessage() {}
 
 func (x *ReplaceSecret) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[149]
+	mi := &file_wire_log_proto_msgTypes[153]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13983,7 +14328,7 @@ type NoteRun struct {
 
 func (x *NoteRun) Reset() {
 	*x = NoteRun{}
-	mi := &file_wire_log_proto_msgTypes[150]
+	mi := &file_wire_log_proto_msgTypes[154]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13995,7 +14340,7 @@ func (x *NoteRun) String() string {
 func (*NoteRun) ProtoMessage() {}
 
 func (x *NoteRun) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[150]
+	mi := &file_wire_log_proto_msgTypes[154]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14051,7 +14396,7 @@ type Suspects struct {
 
 func (x *Suspects) Reset() {
 	*x = Suspects{}
-	mi := &file_wire_log_proto_msgTypes[151]
+	mi := &file_wire_log_proto_msgTypes[155]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14063,7 +14408,7 @@ func (x *Suspects) String() string {
 func (*Suspects) ProtoMessage() {}
 
 func (x *Suspects) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[151]
+	mi := &file_wire_log_proto_msgTypes[155]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14092,7 +14437,7 @@ type RaiseLevel struct {
 
 func (x *RaiseLevel) Reset() {
 	*x = RaiseLevel{}
-	mi := &file_wire_log_proto_msgTypes[152]
+	mi := &file_wire_log_proto_msgTypes[156]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14104,7 +14449,7 @@ func (x *RaiseLevel) String() string {
 func (*RaiseLevel) ProtoMessage() {}
 
 func (x *RaiseLevel) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[152]
+	mi := &file_wire_log_proto_msgTypes[156]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14152,7 +14497,7 @@ type ClusterRow struct {
 
 func (x *ClusterRow) Reset() {
 	*x = ClusterRow{}
-	mi := &file_wire_log_proto_msgTypes[153]
+	mi := &file_wire_log_proto_msgTypes[157]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14164,7 +14509,7 @@ func (x *ClusterRow) String() string {
 func (*ClusterRow) ProtoMessage() {}
 
 func (x *ClusterRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[153]
+	mi := &file_wire_log_proto_msgTypes[157]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14327,7 +14672,7 @@ type WallClock struct {
 
 func (x *WallClock) Reset() {
 	*x = WallClock{}
-	mi := &file_wire_log_proto_msgTypes[154]
+	mi := &file_wire_log_proto_msgTypes[158]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14339,7 +14684,7 @@ func (x *WallClock) String() string {
 func (*WallClock) ProtoMessage() {}
 
 func (x *WallClock) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[154]
+	mi := &file_wire_log_proto_msgTypes[158]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14436,7 +14781,7 @@ type TimeJump struct {
 
 func (x *TimeJump) Reset() {
 	*x = TimeJump{}
-	mi := &file_wire_log_proto_msgTypes[155]
+	mi := &file_wire_log_proto_msgTypes[159]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14448,7 +14793,7 @@ func (x *TimeJump) String() string {
 func (*TimeJump) ProtoMessage() {}
 
 func (x *TimeJump) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[155]
+	mi := &file_wire_log_proto_msgTypes[159]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14504,7 +14849,7 @@ type OperatorAct struct {
 
 func (x *OperatorAct) Reset() {
 	*x = OperatorAct{}
-	mi := &file_wire_log_proto_msgTypes[156]
+	mi := &file_wire_log_proto_msgTypes[160]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14516,7 +14861,7 @@ func (x *OperatorAct) String() string {
 func (*OperatorAct) ProtoMessage() {}
 
 func (x *OperatorAct) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[156]
+	mi := &file_wire_log_proto_msgTypes[160]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14595,7 +14940,7 @@ type JoinToken struct {
 
 func (x *JoinToken) Reset() {
 	*x = JoinToken{}
-	mi := &file_wire_log_proto_msgTypes[157]
+	mi := &file_wire_log_proto_msgTypes[161]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14607,7 +14952,7 @@ func (x *JoinToken) String() string {
 func (*JoinToken) ProtoMessage() {}
 
 func (x *JoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[157]
+	mi := &file_wire_log_proto_msgTypes[161]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14699,7 +15044,7 @@ type JoinTokenUse struct {
 
 func (x *JoinTokenUse) Reset() {
 	*x = JoinTokenUse{}
-	mi := &file_wire_log_proto_msgTypes[158]
+	mi := &file_wire_log_proto_msgTypes[162]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14711,7 +15056,7 @@ func (x *JoinTokenUse) String() string {
 func (*JoinTokenUse) ProtoMessage() {}
 
 func (x *JoinTokenUse) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[158]
+	mi := &file_wire_log_proto_msgTypes[162]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14754,7 +15099,7 @@ type KeyGeneration struct {
 
 func (x *KeyGeneration) Reset() {
 	*x = KeyGeneration{}
-	mi := &file_wire_log_proto_msgTypes[159]
+	mi := &file_wire_log_proto_msgTypes[163]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14766,7 +15111,7 @@ func (x *KeyGeneration) String() string {
 func (*KeyGeneration) ProtoMessage() {}
 
 func (x *KeyGeneration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[159]
+	mi := &file_wire_log_proto_msgTypes[163]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14864,7 +15209,7 @@ type WorkerRow struct {
 
 func (x *WorkerRow) Reset() {
 	*x = WorkerRow{}
-	mi := &file_wire_log_proto_msgTypes[160]
+	mi := &file_wire_log_proto_msgTypes[164]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14876,7 +15221,7 @@ func (x *WorkerRow) String() string {
 func (*WorkerRow) ProtoMessage() {}
 
 func (x *WorkerRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[160]
+	mi := &file_wire_log_proto_msgTypes[164]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15044,7 +15389,7 @@ type Attachment struct {
 
 func (x *Attachment) Reset() {
 	*x = Attachment{}
-	mi := &file_wire_log_proto_msgTypes[161]
+	mi := &file_wire_log_proto_msgTypes[165]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15056,7 +15401,7 @@ func (x *Attachment) String() string {
 func (*Attachment) ProtoMessage() {}
 
 func (x *Attachment) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[161]
+	mi := &file_wire_log_proto_msgTypes[165]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15091,7 +15436,7 @@ type CachedReply struct {
 
 func (x *CachedReply) Reset() {
 	*x = CachedReply{}
-	mi := &file_wire_log_proto_msgTypes[162]
+	mi := &file_wire_log_proto_msgTypes[166]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15103,7 +15448,7 @@ func (x *CachedReply) String() string {
 func (*CachedReply) ProtoMessage() {}
 
 func (x *CachedReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[162]
+	mi := &file_wire_log_proto_msgTypes[166]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15147,7 +15492,7 @@ type ClientWindow struct {
 
 func (x *ClientWindow) Reset() {
 	*x = ClientWindow{}
-	mi := &file_wire_log_proto_msgTypes[163]
+	mi := &file_wire_log_proto_msgTypes[167]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15159,7 +15504,7 @@ func (x *ClientWindow) String() string {
 func (*ClientWindow) ProtoMessage() {}
 
 func (x *ClientWindow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[163]
+	mi := &file_wire_log_proto_msgTypes[167]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15244,7 +15589,7 @@ type Push struct {
 
 func (x *Push) Reset() {
 	*x = Push{}
-	mi := &file_wire_log_proto_msgTypes[164]
+	mi := &file_wire_log_proto_msgTypes[168]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15256,7 +15601,7 @@ func (x *Push) String() string {
 func (*Push) ProtoMessage() {}
 
 func (x *Push) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[164]
+	mi := &file_wire_log_proto_msgTypes[168]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15306,7 +15651,7 @@ type OwnerChange struct {
 
 func (x *OwnerChange) Reset() {
 	*x = OwnerChange{}
-	mi := &file_wire_log_proto_msgTypes[165]
+	mi := &file_wire_log_proto_msgTypes[169]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15318,7 +15663,7 @@ func (x *OwnerChange) String() string {
 func (*OwnerChange) ProtoMessage() {}
 
 func (x *OwnerChange) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[165]
+	mi := &file_wire_log_proto_msgTypes[169]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15455,7 +15800,7 @@ type SessionRow struct {
 
 func (x *SessionRow) Reset() {
 	*x = SessionRow{}
-	mi := &file_wire_log_proto_msgTypes[166]
+	mi := &file_wire_log_proto_msgTypes[170]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15467,7 +15812,7 @@ func (x *SessionRow) String() string {
 func (*SessionRow) ProtoMessage() {}
 
 func (x *SessionRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[166]
+	mi := &file_wire_log_proto_msgTypes[170]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15810,7 +16155,7 @@ type Migration struct {
 
 func (x *Migration) Reset() {
 	*x = Migration{}
-	mi := &file_wire_log_proto_msgTypes[167]
+	mi := &file_wire_log_proto_msgTypes[171]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15822,7 +16167,7 @@ func (x *Migration) String() string {
 func (*Migration) ProtoMessage() {}
 
 func (x *Migration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[167]
+	mi := &file_wire_log_proto_msgTypes[171]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16020,7 +16365,7 @@ type Job struct {
 
 func (x *Job) Reset() {
 	*x = Job{}
-	mi := &file_wire_log_proto_msgTypes[168]
+	mi := &file_wire_log_proto_msgTypes[172]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16032,7 +16377,7 @@ func (x *Job) String() string {
 func (*Job) ProtoMessage() {}
 
 func (x *Job) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[168]
+	mi := &file_wire_log_proto_msgTypes[172]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16215,7 +16560,7 @@ type PauseBucket struct {
 
 func (x *PauseBucket) Reset() {
 	*x = PauseBucket{}
-	mi := &file_wire_log_proto_msgTypes[169]
+	mi := &file_wire_log_proto_msgTypes[173]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16227,7 +16572,7 @@ func (x *PauseBucket) String() string {
 func (*PauseBucket) ProtoMessage() {}
 
 func (x *PauseBucket) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[169]
+	mi := &file_wire_log_proto_msgTypes[173]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16265,7 +16610,7 @@ type Closed struct {
 
 func (x *Closed) Reset() {
 	*x = Closed{}
-	mi := &file_wire_log_proto_msgTypes[170]
+	mi := &file_wire_log_proto_msgTypes[174]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16277,7 +16622,7 @@ func (x *Closed) String() string {
 func (*Closed) ProtoMessage() {}
 
 func (x *Closed) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[170]
+	mi := &file_wire_log_proto_msgTypes[174]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16330,7 +16675,7 @@ type Revocation struct {
 
 func (x *Revocation) Reset() {
 	*x = Revocation{}
-	mi := &file_wire_log_proto_msgTypes[171]
+	mi := &file_wire_log_proto_msgTypes[175]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16342,7 +16687,7 @@ func (x *Revocation) String() string {
 func (*Revocation) ProtoMessage() {}
 
 func (x *Revocation) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[171]
+	mi := &file_wire_log_proto_msgTypes[175]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16399,7 +16744,7 @@ type Row struct {
 
 func (x *Row) Reset() {
 	*x = Row{}
-	mi := &file_wire_log_proto_msgTypes[172]
+	mi := &file_wire_log_proto_msgTypes[176]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16411,7 +16756,7 @@ func (x *Row) String() string {
 func (*Row) ProtoMessage() {}
 
 func (x *Row) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[172]
+	mi := &file_wire_log_proto_msgTypes[176]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16455,7 +16800,7 @@ type SnapshotRecord struct {
 
 func (x *SnapshotRecord) Reset() {
 	*x = SnapshotRecord{}
-	mi := &file_wire_log_proto_msgTypes[173]
+	mi := &file_wire_log_proto_msgTypes[177]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16467,7 +16812,7 @@ func (x *SnapshotRecord) String() string {
 func (*SnapshotRecord) ProtoMessage() {}
 
 func (x *SnapshotRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[173]
+	mi := &file_wire_log_proto_msgTypes[177]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16604,7 +16949,7 @@ type SnapshotBegin struct {
 
 func (x *SnapshotBegin) Reset() {
 	*x = SnapshotBegin{}
-	mi := &file_wire_log_proto_msgTypes[174]
+	mi := &file_wire_log_proto_msgTypes[178]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16616,7 +16961,7 @@ func (x *SnapshotBegin) String() string {
 func (*SnapshotBegin) ProtoMessage() {}
 
 func (x *SnapshotBegin) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[174]
+	mi := &file_wire_log_proto_msgTypes[178]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16646,7 +16991,7 @@ type SnapshotEnd struct {
 
 func (x *SnapshotEnd) Reset() {
 	*x = SnapshotEnd{}
-	mi := &file_wire_log_proto_msgTypes[175]
+	mi := &file_wire_log_proto_msgTypes[179]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16658,7 +17003,7 @@ func (x *SnapshotEnd) String() string {
 func (*SnapshotEnd) ProtoMessage() {}
 
 func (x *SnapshotEnd) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[175]
+	mi := &file_wire_log_proto_msgTypes[179]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16702,7 +17047,7 @@ type SlotRange struct {
 
 func (x *SlotRange) Reset() {
 	*x = SlotRange{}
-	mi := &file_wire_log_proto_msgTypes[176]
+	mi := &file_wire_log_proto_msgTypes[180]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16714,7 +17059,7 @@ func (x *SlotRange) String() string {
 func (*SlotRange) ProtoMessage() {}
 
 func (x *SlotRange) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[176]
+	mi := &file_wire_log_proto_msgTypes[180]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16760,7 +17105,7 @@ type Handoff struct {
 
 func (x *Handoff) Reset() {
 	*x = Handoff{}
-	mi := &file_wire_log_proto_msgTypes[177]
+	mi := &file_wire_log_proto_msgTypes[181]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16772,7 +17117,7 @@ func (x *Handoff) String() string {
 func (*Handoff) ProtoMessage() {}
 
 func (x *Handoff) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[177]
+	mi := &file_wire_log_proto_msgTypes[181]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16830,7 +17175,7 @@ type CellMember struct {
 
 func (x *CellMember) Reset() {
 	*x = CellMember{}
-	mi := &file_wire_log_proto_msgTypes[178]
+	mi := &file_wire_log_proto_msgTypes[182]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16842,7 +17187,7 @@ func (x *CellMember) String() string {
 func (*CellMember) ProtoMessage() {}
 
 func (x *CellMember) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[178]
+	mi := &file_wire_log_proto_msgTypes[182]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16893,7 +17238,7 @@ type CellList struct {
 
 func (x *CellList) Reset() {
 	*x = CellList{}
-	mi := &file_wire_log_proto_msgTypes[179]
+	mi := &file_wire_log_proto_msgTypes[183]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16905,7 +17250,7 @@ func (x *CellList) String() string {
 func (*CellList) ProtoMessage() {}
 
 func (x *CellList) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[179]
+	mi := &file_wire_log_proto_msgTypes[183]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16966,7 +17311,7 @@ type CellRecord struct {
 
 func (x *CellRecord) Reset() {
 	*x = CellRecord{}
-	mi := &file_wire_log_proto_msgTypes[180]
+	mi := &file_wire_log_proto_msgTypes[184]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16978,7 +17323,7 @@ func (x *CellRecord) String() string {
 func (*CellRecord) ProtoMessage() {}
 
 func (x *CellRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[180]
+	mi := &file_wire_log_proto_msgTypes[184]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17139,7 +17484,7 @@ type Settings struct {
 
 func (x *Settings) Reset() {
 	*x = Settings{}
-	mi := &file_wire_log_proto_msgTypes[181]
+	mi := &file_wire_log_proto_msgTypes[185]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17151,7 +17496,7 @@ func (x *Settings) String() string {
 func (*Settings) ProtoMessage() {}
 
 func (x *Settings) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[181]
+	mi := &file_wire_log_proto_msgTypes[185]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17279,7 +17624,7 @@ type RevocationRange struct {
 
 func (x *RevocationRange) Reset() {
 	*x = RevocationRange{}
-	mi := &file_wire_log_proto_msgTypes[182]
+	mi := &file_wire_log_proto_msgTypes[186]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17291,7 +17636,7 @@ func (x *RevocationRange) String() string {
 func (*RevocationRange) ProtoMessage() {}
 
 func (x *RevocationRange) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[182]
+	mi := &file_wire_log_proto_msgTypes[186]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17345,7 +17690,7 @@ type CellRow struct {
 
 func (x *CellRow) Reset() {
 	*x = CellRow{}
-	mi := &file_wire_log_proto_msgTypes[183]
+	mi := &file_wire_log_proto_msgTypes[187]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17357,7 +17702,7 @@ func (x *CellRow) String() string {
 func (*CellRow) ProtoMessage() {}
 
 func (x *CellRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[183]
+	mi := &file_wire_log_proto_msgTypes[187]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17457,7 +17802,7 @@ type CellRecovery struct {
 
 func (x *CellRecovery) Reset() {
 	*x = CellRecovery{}
-	mi := &file_wire_log_proto_msgTypes[184]
+	mi := &file_wire_log_proto_msgTypes[188]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17469,7 +17814,7 @@ func (x *CellRecovery) String() string {
 func (*CellRecovery) ProtoMessage() {}
 
 func (x *CellRecovery) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[184]
+	mi := &file_wire_log_proto_msgTypes[188]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17520,7 +17865,7 @@ type CellLink struct {
 
 func (x *CellLink) Reset() {
 	*x = CellLink{}
-	mi := &file_wire_log_proto_msgTypes[185]
+	mi := &file_wire_log_proto_msgTypes[189]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17532,7 +17877,7 @@ func (x *CellLink) String() string {
 func (*CellLink) ProtoMessage() {}
 
 func (x *CellLink) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[185]
+	mi := &file_wire_log_proto_msgTypes[189]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17617,7 +17962,7 @@ type MessageRef struct {
 
 func (x *MessageRef) Reset() {
 	*x = MessageRef{}
-	mi := &file_wire_log_proto_msgTypes[186]
+	mi := &file_wire_log_proto_msgTypes[190]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17629,7 +17974,7 @@ func (x *MessageRef) String() string {
 func (*MessageRef) ProtoMessage() {}
 
 func (x *MessageRef) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[186]
+	mi := &file_wire_log_proto_msgTypes[190]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17667,7 +18012,7 @@ type Receipt struct {
 
 func (x *Receipt) Reset() {
 	*x = Receipt{}
-	mi := &file_wire_log_proto_msgTypes[187]
+	mi := &file_wire_log_proto_msgTypes[191]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17679,7 +18024,7 @@ func (x *Receipt) String() string {
 func (*Receipt) ProtoMessage() {}
 
 func (x *Receipt) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[187]
+	mi := &file_wire_log_proto_msgTypes[191]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17726,7 +18071,7 @@ type Parcel struct {
 
 func (x *Parcel) Reset() {
 	*x = Parcel{}
-	mi := &file_wire_log_proto_msgTypes[188]
+	mi := &file_wire_log_proto_msgTypes[192]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17738,7 +18083,7 @@ func (x *Parcel) String() string {
 func (*Parcel) ProtoMessage() {}
 
 func (x *Parcel) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[188]
+	mi := &file_wire_log_proto_msgTypes[192]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17846,7 +18191,7 @@ type ParcelPage struct {
 
 func (x *ParcelPage) Reset() {
 	*x = ParcelPage{}
-	mi := &file_wire_log_proto_msgTypes[189]
+	mi := &file_wire_log_proto_msgTypes[193]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17858,7 +18203,7 @@ func (x *ParcelPage) String() string {
 func (*ParcelPage) ProtoMessage() {}
 
 func (x *ParcelPage) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[189]
+	mi := &file_wire_log_proto_msgTypes[193]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17913,7 +18258,7 @@ type ItemPiece struct {
 
 func (x *ItemPiece) Reset() {
 	*x = ItemPiece{}
-	mi := &file_wire_log_proto_msgTypes[190]
+	mi := &file_wire_log_proto_msgTypes[194]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17925,7 +18270,7 @@ func (x *ItemPiece) String() string {
 func (*ItemPiece) ProtoMessage() {}
 
 func (x *ItemPiece) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[190]
+	mi := &file_wire_log_proto_msgTypes[194]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17995,7 +18340,7 @@ type CopyItems struct {
 
 func (x *CopyItems) Reset() {
 	*x = CopyItems{}
-	mi := &file_wire_log_proto_msgTypes[191]
+	mi := &file_wire_log_proto_msgTypes[195]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18007,7 +18352,7 @@ func (x *CopyItems) String() string {
 func (*CopyItems) ProtoMessage() {}
 
 func (x *CopyItems) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[191]
+	mi := &file_wire_log_proto_msgTypes[195]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18078,7 +18423,7 @@ type ExportUnowned struct {
 
 func (x *ExportUnowned) Reset() {
 	*x = ExportUnowned{}
-	mi := &file_wire_log_proto_msgTypes[192]
+	mi := &file_wire_log_proto_msgTypes[196]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18090,7 +18435,7 @@ func (x *ExportUnowned) String() string {
 func (*ExportUnowned) ProtoMessage() {}
 
 func (x *ExportUnowned) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[192]
+	mi := &file_wire_log_proto_msgTypes[196]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18125,7 +18470,7 @@ type CellVersion struct {
 
 func (x *CellVersion) Reset() {
 	*x = CellVersion{}
-	mi := &file_wire_log_proto_msgTypes[193]
+	mi := &file_wire_log_proto_msgTypes[197]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18137,7 +18482,7 @@ func (x *CellVersion) String() string {
 func (*CellVersion) ProtoMessage() {}
 
 func (x *CellVersion) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[193]
+	mi := &file_wire_log_proto_msgTypes[197]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18175,7 +18520,7 @@ type NewCell struct {
 
 func (x *NewCell) Reset() {
 	*x = NewCell{}
-	mi := &file_wire_log_proto_msgTypes[194]
+	mi := &file_wire_log_proto_msgTypes[198]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18187,7 +18532,7 @@ func (x *NewCell) String() string {
 func (*NewCell) ProtoMessage() {}
 
 func (x *NewCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[194]
+	mi := &file_wire_log_proto_msgTypes[198]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18238,7 +18583,7 @@ type AddCell struct {
 
 func (x *AddCell) Reset() {
 	*x = AddCell{}
-	mi := &file_wire_log_proto_msgTypes[195]
+	mi := &file_wire_log_proto_msgTypes[199]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18250,7 +18595,7 @@ func (x *AddCell) String() string {
 func (*AddCell) ProtoMessage() {}
 
 func (x *AddCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[195]
+	mi := &file_wire_log_proto_msgTypes[199]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18287,7 +18632,7 @@ type SetCellState struct {
 
 func (x *SetCellState) Reset() {
 	*x = SetCellState{}
-	mi := &file_wire_log_proto_msgTypes[196]
+	mi := &file_wire_log_proto_msgTypes[200]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18299,7 +18644,7 @@ func (x *SetCellState) String() string {
 func (*SetCellState) ProtoMessage() {}
 
 func (x *SetCellState) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[196]
+	mi := &file_wire_log_proto_msgTypes[200]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18334,7 +18679,7 @@ type PauseHandoffs struct {
 
 func (x *PauseHandoffs) Reset() {
 	*x = PauseHandoffs{}
-	mi := &file_wire_log_proto_msgTypes[197]
+	mi := &file_wire_log_proto_msgTypes[201]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18346,7 +18691,7 @@ func (x *PauseHandoffs) String() string {
 func (*PauseHandoffs) ProtoMessage() {}
 
 func (x *PauseHandoffs) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[197]
+	mi := &file_wire_log_proto_msgTypes[201]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18374,7 +18719,7 @@ type RetireCell struct {
 
 func (x *RetireCell) Reset() {
 	*x = RetireCell{}
-	mi := &file_wire_log_proto_msgTypes[198]
+	mi := &file_wire_log_proto_msgTypes[202]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18386,7 +18731,7 @@ func (x *RetireCell) String() string {
 func (*RetireCell) ProtoMessage() {}
 
 func (x *RetireCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[198]
+	mi := &file_wire_log_proto_msgTypes[202]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18408,7 +18753,7 @@ type RemoveCell struct {
 
 func (x *RemoveCell) Reset() {
 	*x = RemoveCell{}
-	mi := &file_wire_log_proto_msgTypes[199]
+	mi := &file_wire_log_proto_msgTypes[203]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18420,7 +18765,7 @@ func (x *RemoveCell) String() string {
 func (*RemoveCell) ProtoMessage() {}
 
 func (x *RemoveCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[199]
+	mi := &file_wire_log_proto_msgTypes[203]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18453,7 +18798,7 @@ type CopyRoster struct {
 
 func (x *CopyRoster) Reset() {
 	*x = CopyRoster{}
-	mi := &file_wire_log_proto_msgTypes[200]
+	mi := &file_wire_log_proto_msgTypes[204]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18465,7 +18810,7 @@ func (x *CopyRoster) String() string {
 func (*CopyRoster) ProtoMessage() {}
 
 func (x *CopyRoster) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[200]
+	mi := &file_wire_log_proto_msgTypes[204]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18519,7 +18864,7 @@ type ExpectSlots struct {
 
 func (x *ExpectSlots) Reset() {
 	*x = ExpectSlots{}
-	mi := &file_wire_log_proto_msgTypes[201]
+	mi := &file_wire_log_proto_msgTypes[205]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18531,7 +18876,7 @@ func (x *ExpectSlots) String() string {
 func (*ExpectSlots) ProtoMessage() {}
 
 func (x *ExpectSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[201]
+	mi := &file_wire_log_proto_msgTypes[205]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18575,7 +18920,7 @@ type OfferSlots struct {
 
 func (x *OfferSlots) Reset() {
 	*x = OfferSlots{}
-	mi := &file_wire_log_proto_msgTypes[202]
+	mi := &file_wire_log_proto_msgTypes[206]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18587,7 +18932,7 @@ func (x *OfferSlots) String() string {
 func (*OfferSlots) ProtoMessage() {}
 
 func (x *OfferSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[202]
+	mi := &file_wire_log_proto_msgTypes[206]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18637,7 +18982,7 @@ type ImportSessions struct {
 
 func (x *ImportSessions) Reset() {
 	*x = ImportSessions{}
-	mi := &file_wire_log_proto_msgTypes[203]
+	mi := &file_wire_log_proto_msgTypes[207]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18649,7 +18994,7 @@ func (x *ImportSessions) String() string {
 func (*ImportSessions) ProtoMessage() {}
 
 func (x *ImportSessions) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[203]
+	mi := &file_wire_log_proto_msgTypes[207]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18754,7 +19099,7 @@ type CedeSlots struct {
 
 func (x *CedeSlots) Reset() {
 	*x = CedeSlots{}
-	mi := &file_wire_log_proto_msgTypes[204]
+	mi := &file_wire_log_proto_msgTypes[208]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18766,7 +19111,7 @@ func (x *CedeSlots) String() string {
 func (*CedeSlots) ProtoMessage() {}
 
 func (x *CedeSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[204]
+	mi := &file_wire_log_proto_msgTypes[208]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18798,7 +19143,7 @@ type OwnSlots struct {
 
 func (x *OwnSlots) Reset() {
 	*x = OwnSlots{}
-	mi := &file_wire_log_proto_msgTypes[205]
+	mi := &file_wire_log_proto_msgTypes[209]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18810,7 +19155,7 @@ func (x *OwnSlots) String() string {
 func (*OwnSlots) ProtoMessage() {}
 
 func (x *OwnSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[205]
+	mi := &file_wire_log_proto_msgTypes[209]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18860,7 +19205,7 @@ type ForgetSlots struct {
 
 func (x *ForgetSlots) Reset() {
 	*x = ForgetSlots{}
-	mi := &file_wire_log_proto_msgTypes[206]
+	mi := &file_wire_log_proto_msgTypes[210]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18872,7 +19217,7 @@ func (x *ForgetSlots) String() string {
 func (*ForgetSlots) ProtoMessage() {}
 
 func (x *ForgetSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[206]
+	mi := &file_wire_log_proto_msgTypes[210]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18903,7 +19248,7 @@ type DispatchMessages struct {
 
 func (x *DispatchMessages) Reset() {
 	*x = DispatchMessages{}
-	mi := &file_wire_log_proto_msgTypes[207]
+	mi := &file_wire_log_proto_msgTypes[211]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18915,7 +19260,7 @@ func (x *DispatchMessages) String() string {
 func (*DispatchMessages) ProtoMessage() {}
 
 func (x *DispatchMessages) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[207]
+	mi := &file_wire_log_proto_msgTypes[211]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18961,7 +19306,7 @@ type DeliverMessages struct {
 
 func (x *DeliverMessages) Reset() {
 	*x = DeliverMessages{}
-	mi := &file_wire_log_proto_msgTypes[208]
+	mi := &file_wire_log_proto_msgTypes[212]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -18973,7 +19318,7 @@ func (x *DeliverMessages) String() string {
 func (*DeliverMessages) ProtoMessage() {}
 
 func (x *DeliverMessages) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[208]
+	mi := &file_wire_log_proto_msgTypes[212]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19025,7 +19370,7 @@ type SettleMessages struct {
 
 func (x *SettleMessages) Reset() {
 	*x = SettleMessages{}
-	mi := &file_wire_log_proto_msgTypes[209]
+	mi := &file_wire_log_proto_msgTypes[213]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19037,7 +19382,7 @@ func (x *SettleMessages) String() string {
 func (*SettleMessages) ProtoMessage() {}
 
 func (x *SettleMessages) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[209]
+	mi := &file_wire_log_proto_msgTypes[213]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19082,7 +19427,7 @@ type FenceCell struct {
 
 func (x *FenceCell) Reset() {
 	*x = FenceCell{}
-	mi := &file_wire_log_proto_msgTypes[210]
+	mi := &file_wire_log_proto_msgTypes[214]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19094,7 +19439,7 @@ func (x *FenceCell) String() string {
 func (*FenceCell) ProtoMessage() {}
 
 func (x *FenceCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[210]
+	mi := &file_wire_log_proto_msgTypes[214]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19136,7 +19481,7 @@ type CellReport struct {
 
 func (x *CellReport) Reset() {
 	*x = CellReport{}
-	mi := &file_wire_log_proto_msgTypes[211]
+	mi := &file_wire_log_proto_msgTypes[215]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19148,7 +19493,7 @@ func (x *CellReport) String() string {
 func (*CellReport) ProtoMessage() {}
 
 func (x *CellReport) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[211]
+	mi := &file_wire_log_proto_msgTypes[215]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19228,7 +19573,7 @@ type ReconcileCell struct {
 
 func (x *ReconcileCell) Reset() {
 	*x = ReconcileCell{}
-	mi := &file_wire_log_proto_msgTypes[212]
+	mi := &file_wire_log_proto_msgTypes[216]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19240,7 +19585,7 @@ func (x *ReconcileCell) String() string {
 func (*ReconcileCell) ProtoMessage() {}
 
 func (x *ReconcileCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[212]
+	mi := &file_wire_log_proto_msgTypes[216]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19275,7 +19620,7 @@ type PurgeSessions struct {
 
 func (x *PurgeSessions) Reset() {
 	*x = PurgeSessions{}
-	mi := &file_wire_log_proto_msgTypes[213]
+	mi := &file_wire_log_proto_msgTypes[217]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19287,7 +19632,7 @@ func (x *PurgeSessions) String() string {
 func (*PurgeSessions) ProtoMessage() {}
 
 func (x *PurgeSessions) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[213]
+	mi := &file_wire_log_proto_msgTypes[217]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19309,7 +19654,7 @@ type BeginErasure struct {
 
 func (x *BeginErasure) Reset() {
 	*x = BeginErasure{}
-	mi := &file_wire_log_proto_msgTypes[214]
+	mi := &file_wire_log_proto_msgTypes[218]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19321,7 +19666,7 @@ func (x *BeginErasure) String() string {
 func (*BeginErasure) ProtoMessage() {}
 
 func (x *BeginErasure) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[214]
+	mi := &file_wire_log_proto_msgTypes[218]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19350,7 +19695,7 @@ type SweepErasure struct {
 
 func (x *SweepErasure) Reset() {
 	*x = SweepErasure{}
-	mi := &file_wire_log_proto_msgTypes[215]
+	mi := &file_wire_log_proto_msgTypes[219]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19362,7 +19707,7 @@ func (x *SweepErasure) String() string {
 func (*SweepErasure) ProtoMessage() {}
 
 func (x *SweepErasure) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[215]
+	mi := &file_wire_log_proto_msgTypes[219]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19398,7 +19743,7 @@ type Erasure struct {
 
 func (x *Erasure) Reset() {
 	*x = Erasure{}
-	mi := &file_wire_log_proto_msgTypes[216]
+	mi := &file_wire_log_proto_msgTypes[220]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19410,7 +19755,7 @@ func (x *Erasure) String() string {
 func (*Erasure) ProtoMessage() {}
 
 func (x *Erasure) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[216]
+	mi := &file_wire_log_proto_msgTypes[220]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19489,7 +19834,7 @@ type ResolveDeadLetter struct {
 
 func (x *ResolveDeadLetter) Reset() {
 	*x = ResolveDeadLetter{}
-	mi := &file_wire_log_proto_msgTypes[217]
+	mi := &file_wire_log_proto_msgTypes[221]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19501,7 +19846,7 @@ func (x *ResolveDeadLetter) String() string {
 func (*ResolveDeadLetter) ProtoMessage() {}
 
 func (x *ResolveDeadLetter) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[217]
+	mi := &file_wire_log_proto_msgTypes[221]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19537,7 +19882,7 @@ type Suspects_Run struct {
 
 func (x *Suspects_Run) Reset() {
 	*x = Suspects_Run{}
-	mi := &file_wire_log_proto_msgTypes[218]
+	mi := &file_wire_log_proto_msgTypes[222]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -19549,7 +19894,7 @@ func (x *Suspects_Run) String() string {
 func (*Suspects_Run) ProtoMessage() {}
 
 func (x *Suspects_Run) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[218]
+	mi := &file_wire_log_proto_msgTypes[222]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -19589,7 +19934,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x05Entry\x12\x17\n" +
 	"\atime_us\x18\x01 \x01(\x04R\x06timeUs\x12\x17\n" +
 	"\awall_us\x18\x02 \x01(\x03R\x06wallUs\x122\n" +
-	"\bcommands\x18\x03 \x03(\v2\x16.baton.wire.v1.CommandR\bcommands\"\xe0*\n" +
+	"\bcommands\x18\x03 \x03(\v2\x16.baton.wire.v1.CommandR\bcommands\"\xe1+\n" +
 	"\aCommand\x12?\n" +
 	"\finit_cluster\x18\x02 \x01(\v2\x1a.baton.wire.v1.InitClusterH\x00R\vinitCluster\x12H\n" +
 	"\x0fregister_worker\x18\x03 \x01(\v2\x1d.baton.wire.v1.RegisterWorkerH\x00R\x0eregisterWorker\x12?\n" +
@@ -19696,8 +20041,10 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x0fend_site_logins\x18\xc6\x05 \x01(\v2\x1c.baton.wire.v1.EndSiteLoginsH\x00R\rendSiteLogins\x12:\n" +
 	"\n" +
 	"reset_site\x18\xc7\x05 \x01(\v2\x18.baton.wire.v1.ResetSiteH\x00R\tresetSite\x12@\n" +
-	"\fcheck_import\x18\xc8\x05 \x01(\v2\x1a.baton.wire.v1.CheckImportH\x00R\vcheckImportB\x06\n" +
-	"\x04kindJ\x06\b\xd8\x04\x10\xd9\x04\"\xdb\x06\n" +
+	"\fcheck_import\x18\xc8\x05 \x01(\v2\x1a.baton.wire.v1.CheckImportH\x00R\vcheckImport\x127\n" +
+	"\tmark_site\x18\xc9\x05 \x01(\v2\x17.baton.wire.v1.MarkSiteH\x00R\bmarkSite\x12F\n" +
+	"\x0econfirm_logins\x18\xca\x05 \x01(\v2\x1c.baton.wire.v1.ConfirmLoginsH\x00R\rconfirmLoginsB\x06\n" +
+	"\x04kindJ\x06\b\xd8\x04\x10\xd9\x04\"\x8a\a\n" +
 	"\x06Result\x12'\n" +
 	"\x04code\x18\x01 \x01(\x0e2\x13.baton.wire.v1.CodeR\x04code\x12\x1a\n" +
 	"\bposition\x18\x02 \x01(\x04R\bposition\x12\x16\n" +
@@ -19724,7 +20071,8 @@ const file_wire_log_proto_rawDesc = "" +
 	"\routbox_pushes\x18\x0f \x01(\rR\foutboxPushes\x12!\n" +
 	"\fslow_streams\x18\x10 \x03(\tR\vslowStreams\x12\x18\n" +
 	"\askipped\x18F \x03(\rR\askipped\x12\"\n" +
-	"\fended_logins\x18\xbc\x05 \x01(\x04R\vendedLogins\"\xac\x03\n" +
+	"\fended_logins\x18\xbc\x05 \x01(\x04R\vendedLogins\x12-\n" +
+	"\x04site\x18\xbd\x05 \x01(\v2\x18.baton.wire.v1.SiteStateR\x04site\"\xac\x03\n" +
 	"\bLocation\x12\x14\n" +
 	"\x05found\x18\x01 \x01(\bR\x05found\x12\x1f\n" +
 	"\vsecret_hash\x18\x02 \x01(\fR\n" +
@@ -20212,10 +20560,11 @@ const file_wire_log_proto_rawDesc = "" +
 	" \x01(\tR\x05token\x12\x17\n" +
 	"\ano_room\x18\v \x01(\bR\x06noRoom\x12\x1b\n" +
 	"\tmay_evict\x18\f \x01(\bR\bmayEvict\x128\n" +
-	"\bimported\x18\r \x01(\v2\x1c.baton.wire.v1.ImportedLoginR\bimported\"F\n" +
+	"\bimported\x18\r \x01(\v2\x1c.baton.wire.v1.ImportedLoginR\bimported\"X\n" +
 	"\rImportedLogin\x12\x15\n" +
 	"\x06run_us\x18\x01 \x01(\x04R\x05runUs\x12\x1e\n" +
-	"\vttl_left_us\x18\x02 \x01(\x04R\tttlLeftUs\"X\n" +
+	"\vttl_left_us\x18\x02 \x01(\x04R\tttlLeftUs\x12\x10\n" +
+	"\x03tag\x18\x03 \x01(\fR\x03tag\"X\n" +
 	"\n" +
 	"LoginValue\x12\x12\n" +
 	"\x04data\x18\x01 \x01(\fR\x04data\x12\x15\n" +
@@ -20247,7 +20596,28 @@ const file_wire_log_proto_rawDesc = "" +
 	"\tResetSite\x12\x12\n" +
 	"\x04site\x18\x01 \x01(\tR\x04site\"!\n" +
 	"\vCheckImport\x12\x12\n" +
-	"\x04site\x18\x01 \x01(\tR\x04site\"\x8e\x01\n" +
+	"\x04site\x18\x01 \x01(\tR\x04site\"\x81\x01\n" +
+	"\tSiteState\x12\x1d\n" +
+	"\n" +
+	"has_served\x18\x01 \x01(\bR\thasServed\x12\x1b\n" +
+	"\tis_closed\x18\x02 \x01(\bR\bisClosed\x12\"\n" +
+	"\rimport_run_us\x18\x03 \x01(\x04R\vimportRunUs\x12\x14\n" +
+	"\x05users\x18\x04 \x01(\x04R\x05users\"b\n" +
+	"\bMarkSite\x12\x12\n" +
+	"\x04site\x18\x01 \x01(\tR\x04site\x12\x15\n" +
+	"\x06run_us\x18\x02 \x01(\x04R\x05runUs\x12+\n" +
+	"\x04mark\x18\x03 \x01(\x0e2\x17.baton.wire.v1.SiteMarkR\x04mark\"q\n" +
+	"\rConfirmLogins\x12\x12\n" +
+	"\x04site\x18\x01 \x01(\tR\x04site\x12\x15\n" +
+	"\x06run_us\x18\x02 \x01(\x04R\x05runUs\x125\n" +
+	"\x06logins\x18\x03 \x03(\v2\x1d.baton.wire.v1.ConfirmedLoginR\x06logins\"\x96\x01\n" +
+	"\x0eConfirmedLogin\x12\x1a\n" +
+	"\bverifier\x18\x01 \x01(\fR\bverifier\x12\x10\n" +
+	"\x03tag\x18\x02 \x01(\fR\x03tag\x12\x15\n" +
+	"\x06ttl_us\x18\x03 \x01(\x04R\x05ttlUs\x12\x1e\n" +
+	"\vttl_left_us\x18\x04 \x01(\x04R\tttlLeftUs\x12\x1f\n" +
+	"\vdeadline_us\x18\x05 \x01(\x04R\n" +
+	"deadlineUs\"\x8e\x01\n" +
 	"\x11RecordEndedLogins\x12\x18\n" +
 	"\asession\x18\x01 \x01(\tR\asession\x120\n" +
 	"\x06record\x18\x02 \x01(\v2\x18.baton.wire.v1.KeyedCallR\x06record\x12\x14\n" +
@@ -21373,7 +21743,12 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x13TIMER_KIND_RETURNED\x10\x03\x12\x15\n" +
 	"\x11TIMER_KIND_STREAM\x10\x04\x12\x19\n" +
 	"\x15TIMER_KIND_APP_STREAM\x10\x05\x12\x14\n" +
-	"\x10TIMER_KIND_RETRY\x10\x06*\xc5\x01\n" +
+	"\x10TIMER_KIND_RETRY\x10\x06*c\n" +
+	"\bSiteMark\x12\x19\n" +
+	"\x15SITE_MARK_UNSPECIFIED\x10\x00\x12\x13\n" +
+	"\x0fSITE_MARK_CLOSE\x10\x01\x12\x12\n" +
+	"\x0eSITE_MARK_OPEN\x10\x02\x12\x13\n" +
+	"\x0fSITE_MARK_LEAVE\x10\x03*\xc5\x01\n" +
 	"\x06Reason\x12\x16\n" +
 	"\x12REASON_UNSPECIFIED\x10\x00\x12\x1e\n" +
 	"\x1aREASON_PLANNED_MAINTENANCE\x10\x01\x12\x19\n" +
@@ -21473,627 +21848,637 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x11CELL_STATE_ACTIVE\x10\x02\x12\x16\n" +
 	"\x12CELL_STATE_LEAVING\x10\x03B.Z,github.com/baton-cluster/baton/internal/wireb\x06proto3"
 
-var file_wire_log_proto_enumTypes = make([]protoimpl.EnumInfo, 14)
-var file_wire_log_proto_msgTypes = make([]protoimpl.MessageInfo, 219)
+var file_wire_log_proto_enumTypes = make([]protoimpl.EnumInfo, 15)
+var file_wire_log_proto_msgTypes = make([]protoimpl.MessageInfo, 223)
 var file_wire_log_proto_goTypes = []any{
 	(WorkerState)(0),          // 0: baton.wire.v1.WorkerState
 	(TimerKind)(0),            // 1: baton.wire.v1.TimerKind
-	(Reason)(0),               // 2: baton.wire.v1.Reason
-	(JumpWait)(0),             // 3: baton.wire.v1.JumpWait
-	(JumpDecision)(0),         // 4: baton.wire.v1.JumpDecision
-	(JobKind)(0),              // 5: baton.wire.v1.JobKind
-	(JobState)(0),             // 6: baton.wire.v1.JobState
-	(Placement)(0),            // 7: baton.wire.v1.Placement
-	(KeyKind)(0),              // 8: baton.wire.v1.KeyKind
-	(KeyOpKind)(0),            // 9: baton.wire.v1.KeyOpKind
-	(TokenRole)(0),            // 10: baton.wire.v1.TokenRole
-	(Phase)(0),                // 11: baton.wire.v1.Phase
-	(CellState)(0),            // 12: baton.wire.v1.CellState
-	(ResolveFailure_Step)(0),  // 13: baton.wire.v1.ResolveFailure.Step
-	(*Entry)(nil),             // 14: baton.wire.v1.Entry
-	(*Command)(nil),           // 15: baton.wire.v1.Command
-	(*Result)(nil),            // 16: baton.wire.v1.Result
-	(*Location)(nil),          // 17: baton.wire.v1.Location
-	(*Expulsions)(nil),        // 18: baton.wire.v1.Expulsions
-	(*Owner)(nil),             // 19: baton.wire.v1.Owner
-	(*Endpoint)(nil),          // 20: baton.wire.v1.Endpoint
-	(*InitCluster)(nil),       // 21: baton.wire.v1.InitCluster
-	(*SetLease)(nil),          // 22: baton.wire.v1.SetLease
-	(*RegisterWorker)(nil),    // 23: baton.wire.v1.RegisterWorker
-	(*Place)(nil),             // 24: baton.wire.v1.Place
-	(*FenceWorker)(nil),       // 25: baton.wire.v1.FenceWorker
-	(*SetWorkerState)(nil),    // 26: baton.wire.v1.SetWorkerState
-	(*RemoveWorker)(nil),      // 27: baton.wire.v1.RemoveWorker
-	(*OpenSession)(nil),       // 28: baton.wire.v1.OpenSession
-	(*Attach)(nil),            // 29: baton.wire.v1.Attach
-	(*Detach)(nil),            // 30: baton.wire.v1.Detach
-	(*Claim)(nil),             // 31: baton.wire.v1.Claim
-	(*Change)(nil),            // 32: baton.wire.v1.Change
-	(*Collection)(nil),        // 33: baton.wire.v1.Collection
-	(*CollectionChange)(nil),  // 34: baton.wire.v1.CollectionChange
-	(*ItemChange)(nil),        // 35: baton.wire.v1.ItemChange
-	(*Replaced)(nil),          // 36: baton.wire.v1.Replaced
-	(*Read)(nil),              // 37: baton.wire.v1.Read
-	(*Page)(nil),              // 38: baton.wire.v1.Page
-	(*Reply)(nil),             // 39: baton.wire.v1.Reply
-	(*KeyedCall)(nil),         // 40: baton.wire.v1.KeyedCall
-	(*Write)(nil),             // 41: baton.wire.v1.Write
-	(*UnownedOrigin)(nil),     // 42: baton.wire.v1.UnownedOrigin
-	(*UnownedOpen)(nil),       // 43: baton.wire.v1.UnownedOpen
-	(*SessionAttributes)(nil), // 44: baton.wire.v1.SessionAttributes
-	(*Listing)(nil),           // 45: baton.wire.v1.Listing
-	(*ClientOrigin)(nil),      // 46: baton.wire.v1.ClientOrigin
-	(*NodeOrigin)(nil),        // 47: baton.wire.v1.NodeOrigin
-	(*TimerOrigin)(nil),       // 48: baton.wire.v1.TimerOrigin
-	(*Delivery)(nil),          // 49: baton.wire.v1.Delivery
-	(*HookOrigin)(nil),        // 50: baton.wire.v1.HookOrigin
-	(*Message)(nil),           // 51: baton.wire.v1.Message
-	(*MessageOpen)(nil),       // 52: baton.wire.v1.MessageOpen
-	(*Member)(nil),            // 53: baton.wire.v1.Member
-	(*MemberChange)(nil),      // 54: baton.wire.v1.MemberChange
-	(*TimerID)(nil),           // 55: baton.wire.v1.TimerID
-	(*Timer)(nil),             // 56: baton.wire.v1.Timer
-	(*TimerChange)(nil),       // 57: baton.wire.v1.TimerChange
-	(*Attempt)(nil),           // 58: baton.wire.v1.Attempt
-	(*AttemptRef)(nil),        // 59: baton.wire.v1.AttemptRef
-	(*TimerState)(nil),        // 60: baton.wire.v1.TimerState
-	(*StreamRecord)(nil),      // 61: baton.wire.v1.StreamRecord
-	(*TaskLosses)(nil),        // 62: baton.wire.v1.TaskLosses
-	(*FailedWork)(nil),        // 63: baton.wire.v1.FailedWork
-	(*ResolveFailure)(nil),    // 64: baton.wire.v1.ResolveFailure
-	(*TaskReport)(nil),        // 65: baton.wire.v1.TaskReport
-	(*StepReport)(nil),        // 66: baton.wire.v1.StepReport
-	(*StreamSend)(nil),        // 67: baton.wire.v1.StreamSend
-	(*TaskReceipt)(nil),       // 68: baton.wire.v1.TaskReceipt
-	(*TaskCall)(nil),          // 69: baton.wire.v1.TaskCall
-	(*Cancel)(nil),            // 70: baton.wire.v1.Cancel
-	(*Ack)(nil),               // 71: baton.wire.v1.Ack
-	(*CloseSession)(nil),      // 72: baton.wire.v1.CloseSession
-	(*RenewSession)(nil),      // 73: baton.wire.v1.RenewSession
-	(*CloseUnowned)(nil),      // 74: baton.wire.v1.CloseUnowned
-	(*SaveLogin)(nil),         // 75: baton.wire.v1.SaveLogin
-	(*ImportedLogin)(nil),     // 76: baton.wire.v1.ImportedLogin
-	(*LoginValue)(nil),        // 77: baton.wire.v1.LoginValue
-	(*ProlongLogin)(nil),      // 78: baton.wire.v1.ProlongLogin
-	(*EndLogin)(nil),          // 79: baton.wire.v1.EndLogin
-	(*EndUserLogins)(nil),     // 80: baton.wire.v1.EndUserLogins
-	(*EndSiteLogins)(nil),     // 81: baton.wire.v1.EndSiteLogins
-	(*ResetSite)(nil),         // 82: baton.wire.v1.ResetSite
-	(*CheckImport)(nil),       // 83: baton.wire.v1.CheckImport
-	(*RecordEndedLogins)(nil), // 84: baton.wire.v1.RecordEndedLogins
-	(*BeginRestore)(nil),      // 85: baton.wire.v1.BeginRestore
-	(*StageRestore)(nil),      // 86: baton.wire.v1.StageRestore
-	(*RestorePage)(nil),       // 87: baton.wire.v1.RestorePage
-	(*EndRestore)(nil),        // 88: baton.wire.v1.EndRestore
-	(*RecordRefusal)(nil),     // 89: baton.wire.v1.RecordRefusal
-	(*OpenKeys)(nil),          // 90: baton.wire.v1.OpenKeys
-	(*Assign)(nil),            // 91: baton.wire.v1.Assign
-	(*Inherit)(nil),           // 92: baton.wire.v1.Inherit
-	(*Expire)(nil),            // 93: baton.wire.v1.Expire
-	(*BeginMigration)(nil),    // 94: baton.wire.v1.BeginMigration
-	(*Label)(nil),             // 95: baton.wire.v1.Label
-	(*CommitPivot)(nil),       // 96: baton.wire.v1.CommitPivot
-	(*BatchedPivot)(nil),      // 97: baton.wire.v1.BatchedPivot
-	(*AbortMigration)(nil),    // 98: baton.wire.v1.AbortMigration
-	(*EndMigration)(nil),      // 99: baton.wire.v1.EndMigration
-	(*MoveIdle)(nil),          // 100: baton.wire.v1.MoveIdle
-	(*Sleep)(nil),             // 101: baton.wire.v1.Sleep
-	(*ReportDisk)(nil),        // 102: baton.wire.v1.ReportDisk
-	(*ReportLag)(nil),         // 103: baton.wire.v1.ReportLag
-	(*ReportApps)(nil),        // 104: baton.wire.v1.ReportApps
-	(*ReadMarker)(nil),        // 105: baton.wire.v1.ReadMarker
-	(*Locate)(nil),            // 106: baton.wire.v1.Locate
-	(*Tick)(nil),              // 107: baton.wire.v1.Tick
-	(*SyncTime)(nil),          // 108: baton.wire.v1.SyncTime
-	(*VoterClock)(nil),        // 109: baton.wire.v1.VoterClock
-	(*Pace)(nil),              // 110: baton.wire.v1.Pace
-	(*PlannedMove)(nil),       // 111: baton.wire.v1.PlannedMove
-	(*StartJob)(nil),          // 112: baton.wire.v1.StartJob
-	(*UpdateJob)(nil),         // 113: baton.wire.v1.UpdateJob
-	(*EndJob)(nil),            // 114: baton.wire.v1.EndJob
-	(*RotateKeys)(nil),        // 115: baton.wire.v1.RotateKeys
-	(*MakeJoinToken)(nil),     // 116: baton.wire.v1.MakeJoinToken
-	(*UseJoinToken)(nil),      // 117: baton.wire.v1.UseJoinToken
-	(*RevokeJoinToken)(nil),   // 118: baton.wire.v1.RevokeJoinToken
-	(*KeyWrite)(nil),          // 119: baton.wire.v1.KeyWrite
-	(*KeyOp)(nil),             // 120: baton.wire.v1.KeyOp
-	(*KeyReply)(nil),          // 121: baton.wire.v1.KeyReply
-	(*KeyAnswer)(nil),         // 122: baton.wire.v1.KeyAnswer
-	(*KeyRow)(nil),            // 123: baton.wire.v1.KeyRow
-	(*KeyHistory)(nil),        // 124: baton.wire.v1.KeyHistory
-	(*KeyRemoval)(nil),        // 125: baton.wire.v1.KeyRemoval
-	(*KeyWriter)(nil),         // 126: baton.wire.v1.KeyWriter
-	(*KeyAnswered)(nil),       // 127: baton.wire.v1.KeyAnswered
-	(*SetLimits)(nil),         // 128: baton.wire.v1.SetLimits
-	(*AccessRules)(nil),       // 129: baton.wire.v1.AccessRules
-	(*AccessRule)(nil),        // 130: baton.wire.v1.AccessRule
-	(*Tuning)(nil),            // 131: baton.wire.v1.Tuning
-	(*Quota)(nil),             // 132: baton.wire.v1.Quota
-	(*KeyQuota)(nil),          // 133: baton.wire.v1.KeyQuota
-	(*NoteAct)(nil),           // 134: baton.wire.v1.NoteAct
-	(*Revoke)(nil),            // 135: baton.wire.v1.Revoke
-	(*APIToken)(nil),          // 136: baton.wire.v1.APIToken
-	(*CreateAPIToken)(nil),    // 137: baton.wire.v1.CreateAPIToken
-	(*Maker)(nil),             // 138: baton.wire.v1.Maker
-	(*Trust)(nil),             // 139: baton.wire.v1.Trust
-	(*Credential)(nil),        // 140: baton.wire.v1.Credential
-	(*Succession)(nil),        // 141: baton.wire.v1.Succession
-	(*SealedKeys)(nil),        // 142: baton.wire.v1.SealedKeys
-	(*BackupPolicy)(nil),      // 143: baton.wire.v1.BackupPolicy
-	(*BackupMakers)(nil),      // 144: baton.wire.v1.BackupMakers
-	(*BackupPause)(nil),       // 145: baton.wire.v1.BackupPause
-	(*SetBackupPolicy)(nil),   // 146: baton.wire.v1.SetBackupPolicy
-	(*ArchiveProgress)(nil),   // 147: baton.wire.v1.ArchiveProgress
-	(*ArchiveManifest)(nil),   // 148: baton.wire.v1.ArchiveManifest
-	(*ArchiveSpan)(nil),       // 149: baton.wire.v1.ArchiveSpan
-	(*ArchiveClock)(nil),      // 150: baton.wire.v1.ArchiveClock
-	(*TimeDoubt)(nil),         // 151: baton.wire.v1.TimeDoubt
-	(*ArchiveInspection)(nil), // 152: baton.wire.v1.ArchiveInspection
-	(*NoteArchive)(nil),       // 153: baton.wire.v1.NoteArchive
-	(*ArchivedFile)(nil),      // 154: baton.wire.v1.ArchivedFile
-	(*SegmentRecord)(nil),     // 155: baton.wire.v1.SegmentRecord
-	(*SegmentBegin)(nil),      // 156: baton.wire.v1.SegmentBegin
-	(*SegmentEntry)(nil),      // 157: baton.wire.v1.SegmentEntry
-	(*SegmentEnd)(nil),        // 158: baton.wire.v1.SegmentEnd
-	(*SetTrust)(nil),          // 159: baton.wire.v1.SetTrust
-	(*LockOut)(nil),           // 160: baton.wire.v1.LockOut
-	(*RevokeAPIToken)(nil),    // 161: baton.wire.v1.RevokeAPIToken
-	(*LiftRevocation)(nil),    // 162: baton.wire.v1.LiftRevocation
-	(*ReplaceSecret)(nil),     // 163: baton.wire.v1.ReplaceSecret
-	(*NoteRun)(nil),           // 164: baton.wire.v1.NoteRun
-	(*Suspects)(nil),          // 165: baton.wire.v1.Suspects
-	(*RaiseLevel)(nil),        // 166: baton.wire.v1.RaiseLevel
-	(*ClusterRow)(nil),        // 167: baton.wire.v1.ClusterRow
-	(*WallClock)(nil),         // 168: baton.wire.v1.WallClock
-	(*TimeJump)(nil),          // 169: baton.wire.v1.TimeJump
-	(*OperatorAct)(nil),       // 170: baton.wire.v1.OperatorAct
-	(*JoinToken)(nil),         // 171: baton.wire.v1.JoinToken
-	(*JoinTokenUse)(nil),      // 172: baton.wire.v1.JoinTokenUse
-	(*KeyGeneration)(nil),     // 173: baton.wire.v1.KeyGeneration
-	(*WorkerRow)(nil),         // 174: baton.wire.v1.WorkerRow
-	(*Attachment)(nil),        // 175: baton.wire.v1.Attachment
-	(*CachedReply)(nil),       // 176: baton.wire.v1.CachedReply
-	(*ClientWindow)(nil),      // 177: baton.wire.v1.ClientWindow
-	(*Push)(nil),              // 178: baton.wire.v1.Push
-	(*OwnerChange)(nil),       // 179: baton.wire.v1.OwnerChange
-	(*SessionRow)(nil),        // 180: baton.wire.v1.SessionRow
-	(*Migration)(nil),         // 181: baton.wire.v1.Migration
-	(*Job)(nil),               // 182: baton.wire.v1.Job
-	(*PauseBucket)(nil),       // 183: baton.wire.v1.PauseBucket
-	(*Closed)(nil),            // 184: baton.wire.v1.Closed
-	(*Revocation)(nil),        // 185: baton.wire.v1.Revocation
-	(*Row)(nil),               // 186: baton.wire.v1.Row
-	(*SnapshotRecord)(nil),    // 187: baton.wire.v1.SnapshotRecord
-	(*SnapshotBegin)(nil),     // 188: baton.wire.v1.SnapshotBegin
-	(*SnapshotEnd)(nil),       // 189: baton.wire.v1.SnapshotEnd
-	(*SlotRange)(nil),         // 190: baton.wire.v1.SlotRange
-	(*Handoff)(nil),           // 191: baton.wire.v1.Handoff
-	(*CellMember)(nil),        // 192: baton.wire.v1.CellMember
-	(*CellList)(nil),          // 193: baton.wire.v1.CellList
-	(*CellRecord)(nil),        // 194: baton.wire.v1.CellRecord
-	(*Settings)(nil),          // 195: baton.wire.v1.Settings
-	(*RevocationRange)(nil),   // 196: baton.wire.v1.RevocationRange
-	(*CellRow)(nil),           // 197: baton.wire.v1.CellRow
-	(*CellRecovery)(nil),      // 198: baton.wire.v1.CellRecovery
-	(*CellLink)(nil),          // 199: baton.wire.v1.CellLink
-	(*MessageRef)(nil),        // 200: baton.wire.v1.MessageRef
-	(*Receipt)(nil),           // 201: baton.wire.v1.Receipt
-	(*Parcel)(nil),            // 202: baton.wire.v1.Parcel
-	(*ParcelPage)(nil),        // 203: baton.wire.v1.ParcelPage
-	(*ItemPiece)(nil),         // 204: baton.wire.v1.ItemPiece
-	(*CopyItems)(nil),         // 205: baton.wire.v1.CopyItems
-	(*ExportUnowned)(nil),     // 206: baton.wire.v1.ExportUnowned
-	(*CellVersion)(nil),       // 207: baton.wire.v1.CellVersion
-	(*NewCell)(nil),           // 208: baton.wire.v1.NewCell
-	(*AddCell)(nil),           // 209: baton.wire.v1.AddCell
-	(*SetCellState)(nil),      // 210: baton.wire.v1.SetCellState
-	(*PauseHandoffs)(nil),     // 211: baton.wire.v1.PauseHandoffs
-	(*RetireCell)(nil),        // 212: baton.wire.v1.RetireCell
-	(*RemoveCell)(nil),        // 213: baton.wire.v1.RemoveCell
-	(*CopyRoster)(nil),        // 214: baton.wire.v1.CopyRoster
-	(*ExpectSlots)(nil),       // 215: baton.wire.v1.ExpectSlots
-	(*OfferSlots)(nil),        // 216: baton.wire.v1.OfferSlots
-	(*ImportSessions)(nil),    // 217: baton.wire.v1.ImportSessions
-	(*CedeSlots)(nil),         // 218: baton.wire.v1.CedeSlots
-	(*OwnSlots)(nil),          // 219: baton.wire.v1.OwnSlots
-	(*ForgetSlots)(nil),       // 220: baton.wire.v1.ForgetSlots
-	(*DispatchMessages)(nil),  // 221: baton.wire.v1.DispatchMessages
-	(*DeliverMessages)(nil),   // 222: baton.wire.v1.DeliverMessages
-	(*SettleMessages)(nil),    // 223: baton.wire.v1.SettleMessages
-	(*FenceCell)(nil),         // 224: baton.wire.v1.FenceCell
-	(*CellReport)(nil),        // 225: baton.wire.v1.CellReport
-	(*ReconcileCell)(nil),     // 226: baton.wire.v1.ReconcileCell
-	(*PurgeSessions)(nil),     // 227: baton.wire.v1.PurgeSessions
-	(*BeginErasure)(nil),      // 228: baton.wire.v1.BeginErasure
-	(*SweepErasure)(nil),      // 229: baton.wire.v1.SweepErasure
-	(*Erasure)(nil),           // 230: baton.wire.v1.Erasure
-	(*ResolveDeadLetter)(nil), // 231: baton.wire.v1.ResolveDeadLetter
-	(*Suspects_Run)(nil),      // 232: baton.wire.v1.Suspects.Run
-	(Code)(0),                 // 233: baton.wire.v1.Code
-	(*Login)(nil),             // 234: baton.wire.v1.Login
-	(*StreamEnd)(nil),         // 235: baton.wire.v1.StreamEnd
-	(Permission)(0),           // 236: baton.wire.v1.Permission
+	(SiteMark)(0),             // 2: baton.wire.v1.SiteMark
+	(Reason)(0),               // 3: baton.wire.v1.Reason
+	(JumpWait)(0),             // 4: baton.wire.v1.JumpWait
+	(JumpDecision)(0),         // 5: baton.wire.v1.JumpDecision
+	(JobKind)(0),              // 6: baton.wire.v1.JobKind
+	(JobState)(0),             // 7: baton.wire.v1.JobState
+	(Placement)(0),            // 8: baton.wire.v1.Placement
+	(KeyKind)(0),              // 9: baton.wire.v1.KeyKind
+	(KeyOpKind)(0),            // 10: baton.wire.v1.KeyOpKind
+	(TokenRole)(0),            // 11: baton.wire.v1.TokenRole
+	(Phase)(0),                // 12: baton.wire.v1.Phase
+	(CellState)(0),            // 13: baton.wire.v1.CellState
+	(ResolveFailure_Step)(0),  // 14: baton.wire.v1.ResolveFailure.Step
+	(*Entry)(nil),             // 15: baton.wire.v1.Entry
+	(*Command)(nil),           // 16: baton.wire.v1.Command
+	(*Result)(nil),            // 17: baton.wire.v1.Result
+	(*Location)(nil),          // 18: baton.wire.v1.Location
+	(*Expulsions)(nil),        // 19: baton.wire.v1.Expulsions
+	(*Owner)(nil),             // 20: baton.wire.v1.Owner
+	(*Endpoint)(nil),          // 21: baton.wire.v1.Endpoint
+	(*InitCluster)(nil),       // 22: baton.wire.v1.InitCluster
+	(*SetLease)(nil),          // 23: baton.wire.v1.SetLease
+	(*RegisterWorker)(nil),    // 24: baton.wire.v1.RegisterWorker
+	(*Place)(nil),             // 25: baton.wire.v1.Place
+	(*FenceWorker)(nil),       // 26: baton.wire.v1.FenceWorker
+	(*SetWorkerState)(nil),    // 27: baton.wire.v1.SetWorkerState
+	(*RemoveWorker)(nil),      // 28: baton.wire.v1.RemoveWorker
+	(*OpenSession)(nil),       // 29: baton.wire.v1.OpenSession
+	(*Attach)(nil),            // 30: baton.wire.v1.Attach
+	(*Detach)(nil),            // 31: baton.wire.v1.Detach
+	(*Claim)(nil),             // 32: baton.wire.v1.Claim
+	(*Change)(nil),            // 33: baton.wire.v1.Change
+	(*Collection)(nil),        // 34: baton.wire.v1.Collection
+	(*CollectionChange)(nil),  // 35: baton.wire.v1.CollectionChange
+	(*ItemChange)(nil),        // 36: baton.wire.v1.ItemChange
+	(*Replaced)(nil),          // 37: baton.wire.v1.Replaced
+	(*Read)(nil),              // 38: baton.wire.v1.Read
+	(*Page)(nil),              // 39: baton.wire.v1.Page
+	(*Reply)(nil),             // 40: baton.wire.v1.Reply
+	(*KeyedCall)(nil),         // 41: baton.wire.v1.KeyedCall
+	(*Write)(nil),             // 42: baton.wire.v1.Write
+	(*UnownedOrigin)(nil),     // 43: baton.wire.v1.UnownedOrigin
+	(*UnownedOpen)(nil),       // 44: baton.wire.v1.UnownedOpen
+	(*SessionAttributes)(nil), // 45: baton.wire.v1.SessionAttributes
+	(*Listing)(nil),           // 46: baton.wire.v1.Listing
+	(*ClientOrigin)(nil),      // 47: baton.wire.v1.ClientOrigin
+	(*NodeOrigin)(nil),        // 48: baton.wire.v1.NodeOrigin
+	(*TimerOrigin)(nil),       // 49: baton.wire.v1.TimerOrigin
+	(*Delivery)(nil),          // 50: baton.wire.v1.Delivery
+	(*HookOrigin)(nil),        // 51: baton.wire.v1.HookOrigin
+	(*Message)(nil),           // 52: baton.wire.v1.Message
+	(*MessageOpen)(nil),       // 53: baton.wire.v1.MessageOpen
+	(*Member)(nil),            // 54: baton.wire.v1.Member
+	(*MemberChange)(nil),      // 55: baton.wire.v1.MemberChange
+	(*TimerID)(nil),           // 56: baton.wire.v1.TimerID
+	(*Timer)(nil),             // 57: baton.wire.v1.Timer
+	(*TimerChange)(nil),       // 58: baton.wire.v1.TimerChange
+	(*Attempt)(nil),           // 59: baton.wire.v1.Attempt
+	(*AttemptRef)(nil),        // 60: baton.wire.v1.AttemptRef
+	(*TimerState)(nil),        // 61: baton.wire.v1.TimerState
+	(*StreamRecord)(nil),      // 62: baton.wire.v1.StreamRecord
+	(*TaskLosses)(nil),        // 63: baton.wire.v1.TaskLosses
+	(*FailedWork)(nil),        // 64: baton.wire.v1.FailedWork
+	(*ResolveFailure)(nil),    // 65: baton.wire.v1.ResolveFailure
+	(*TaskReport)(nil),        // 66: baton.wire.v1.TaskReport
+	(*StepReport)(nil),        // 67: baton.wire.v1.StepReport
+	(*StreamSend)(nil),        // 68: baton.wire.v1.StreamSend
+	(*TaskReceipt)(nil),       // 69: baton.wire.v1.TaskReceipt
+	(*TaskCall)(nil),          // 70: baton.wire.v1.TaskCall
+	(*Cancel)(nil),            // 71: baton.wire.v1.Cancel
+	(*Ack)(nil),               // 72: baton.wire.v1.Ack
+	(*CloseSession)(nil),      // 73: baton.wire.v1.CloseSession
+	(*RenewSession)(nil),      // 74: baton.wire.v1.RenewSession
+	(*CloseUnowned)(nil),      // 75: baton.wire.v1.CloseUnowned
+	(*SaveLogin)(nil),         // 76: baton.wire.v1.SaveLogin
+	(*ImportedLogin)(nil),     // 77: baton.wire.v1.ImportedLogin
+	(*LoginValue)(nil),        // 78: baton.wire.v1.LoginValue
+	(*ProlongLogin)(nil),      // 79: baton.wire.v1.ProlongLogin
+	(*EndLogin)(nil),          // 80: baton.wire.v1.EndLogin
+	(*EndUserLogins)(nil),     // 81: baton.wire.v1.EndUserLogins
+	(*EndSiteLogins)(nil),     // 82: baton.wire.v1.EndSiteLogins
+	(*ResetSite)(nil),         // 83: baton.wire.v1.ResetSite
+	(*CheckImport)(nil),       // 84: baton.wire.v1.CheckImport
+	(*SiteState)(nil),         // 85: baton.wire.v1.SiteState
+	(*MarkSite)(nil),          // 86: baton.wire.v1.MarkSite
+	(*ConfirmLogins)(nil),     // 87: baton.wire.v1.ConfirmLogins
+	(*ConfirmedLogin)(nil),    // 88: baton.wire.v1.ConfirmedLogin
+	(*RecordEndedLogins)(nil), // 89: baton.wire.v1.RecordEndedLogins
+	(*BeginRestore)(nil),      // 90: baton.wire.v1.BeginRestore
+	(*StageRestore)(nil),      // 91: baton.wire.v1.StageRestore
+	(*RestorePage)(nil),       // 92: baton.wire.v1.RestorePage
+	(*EndRestore)(nil),        // 93: baton.wire.v1.EndRestore
+	(*RecordRefusal)(nil),     // 94: baton.wire.v1.RecordRefusal
+	(*OpenKeys)(nil),          // 95: baton.wire.v1.OpenKeys
+	(*Assign)(nil),            // 96: baton.wire.v1.Assign
+	(*Inherit)(nil),           // 97: baton.wire.v1.Inherit
+	(*Expire)(nil),            // 98: baton.wire.v1.Expire
+	(*BeginMigration)(nil),    // 99: baton.wire.v1.BeginMigration
+	(*Label)(nil),             // 100: baton.wire.v1.Label
+	(*CommitPivot)(nil),       // 101: baton.wire.v1.CommitPivot
+	(*BatchedPivot)(nil),      // 102: baton.wire.v1.BatchedPivot
+	(*AbortMigration)(nil),    // 103: baton.wire.v1.AbortMigration
+	(*EndMigration)(nil),      // 104: baton.wire.v1.EndMigration
+	(*MoveIdle)(nil),          // 105: baton.wire.v1.MoveIdle
+	(*Sleep)(nil),             // 106: baton.wire.v1.Sleep
+	(*ReportDisk)(nil),        // 107: baton.wire.v1.ReportDisk
+	(*ReportLag)(nil),         // 108: baton.wire.v1.ReportLag
+	(*ReportApps)(nil),        // 109: baton.wire.v1.ReportApps
+	(*ReadMarker)(nil),        // 110: baton.wire.v1.ReadMarker
+	(*Locate)(nil),            // 111: baton.wire.v1.Locate
+	(*Tick)(nil),              // 112: baton.wire.v1.Tick
+	(*SyncTime)(nil),          // 113: baton.wire.v1.SyncTime
+	(*VoterClock)(nil),        // 114: baton.wire.v1.VoterClock
+	(*Pace)(nil),              // 115: baton.wire.v1.Pace
+	(*PlannedMove)(nil),       // 116: baton.wire.v1.PlannedMove
+	(*StartJob)(nil),          // 117: baton.wire.v1.StartJob
+	(*UpdateJob)(nil),         // 118: baton.wire.v1.UpdateJob
+	(*EndJob)(nil),            // 119: baton.wire.v1.EndJob
+	(*RotateKeys)(nil),        // 120: baton.wire.v1.RotateKeys
+	(*MakeJoinToken)(nil),     // 121: baton.wire.v1.MakeJoinToken
+	(*UseJoinToken)(nil),      // 122: baton.wire.v1.UseJoinToken
+	(*RevokeJoinToken)(nil),   // 123: baton.wire.v1.RevokeJoinToken
+	(*KeyWrite)(nil),          // 124: baton.wire.v1.KeyWrite
+	(*KeyOp)(nil),             // 125: baton.wire.v1.KeyOp
+	(*KeyReply)(nil),          // 126: baton.wire.v1.KeyReply
+	(*KeyAnswer)(nil),         // 127: baton.wire.v1.KeyAnswer
+	(*KeyRow)(nil),            // 128: baton.wire.v1.KeyRow
+	(*KeyHistory)(nil),        // 129: baton.wire.v1.KeyHistory
+	(*KeyRemoval)(nil),        // 130: baton.wire.v1.KeyRemoval
+	(*KeyWriter)(nil),         // 131: baton.wire.v1.KeyWriter
+	(*KeyAnswered)(nil),       // 132: baton.wire.v1.KeyAnswered
+	(*SetLimits)(nil),         // 133: baton.wire.v1.SetLimits
+	(*AccessRules)(nil),       // 134: baton.wire.v1.AccessRules
+	(*AccessRule)(nil),        // 135: baton.wire.v1.AccessRule
+	(*Tuning)(nil),            // 136: baton.wire.v1.Tuning
+	(*Quota)(nil),             // 137: baton.wire.v1.Quota
+	(*KeyQuota)(nil),          // 138: baton.wire.v1.KeyQuota
+	(*NoteAct)(nil),           // 139: baton.wire.v1.NoteAct
+	(*Revoke)(nil),            // 140: baton.wire.v1.Revoke
+	(*APIToken)(nil),          // 141: baton.wire.v1.APIToken
+	(*CreateAPIToken)(nil),    // 142: baton.wire.v1.CreateAPIToken
+	(*Maker)(nil),             // 143: baton.wire.v1.Maker
+	(*Trust)(nil),             // 144: baton.wire.v1.Trust
+	(*Credential)(nil),        // 145: baton.wire.v1.Credential
+	(*Succession)(nil),        // 146: baton.wire.v1.Succession
+	(*SealedKeys)(nil),        // 147: baton.wire.v1.SealedKeys
+	(*BackupPolicy)(nil),      // 148: baton.wire.v1.BackupPolicy
+	(*BackupMakers)(nil),      // 149: baton.wire.v1.BackupMakers
+	(*BackupPause)(nil),       // 150: baton.wire.v1.BackupPause
+	(*SetBackupPolicy)(nil),   // 151: baton.wire.v1.SetBackupPolicy
+	(*ArchiveProgress)(nil),   // 152: baton.wire.v1.ArchiveProgress
+	(*ArchiveManifest)(nil),   // 153: baton.wire.v1.ArchiveManifest
+	(*ArchiveSpan)(nil),       // 154: baton.wire.v1.ArchiveSpan
+	(*ArchiveClock)(nil),      // 155: baton.wire.v1.ArchiveClock
+	(*TimeDoubt)(nil),         // 156: baton.wire.v1.TimeDoubt
+	(*ArchiveInspection)(nil), // 157: baton.wire.v1.ArchiveInspection
+	(*NoteArchive)(nil),       // 158: baton.wire.v1.NoteArchive
+	(*ArchivedFile)(nil),      // 159: baton.wire.v1.ArchivedFile
+	(*SegmentRecord)(nil),     // 160: baton.wire.v1.SegmentRecord
+	(*SegmentBegin)(nil),      // 161: baton.wire.v1.SegmentBegin
+	(*SegmentEntry)(nil),      // 162: baton.wire.v1.SegmentEntry
+	(*SegmentEnd)(nil),        // 163: baton.wire.v1.SegmentEnd
+	(*SetTrust)(nil),          // 164: baton.wire.v1.SetTrust
+	(*LockOut)(nil),           // 165: baton.wire.v1.LockOut
+	(*RevokeAPIToken)(nil),    // 166: baton.wire.v1.RevokeAPIToken
+	(*LiftRevocation)(nil),    // 167: baton.wire.v1.LiftRevocation
+	(*ReplaceSecret)(nil),     // 168: baton.wire.v1.ReplaceSecret
+	(*NoteRun)(nil),           // 169: baton.wire.v1.NoteRun
+	(*Suspects)(nil),          // 170: baton.wire.v1.Suspects
+	(*RaiseLevel)(nil),        // 171: baton.wire.v1.RaiseLevel
+	(*ClusterRow)(nil),        // 172: baton.wire.v1.ClusterRow
+	(*WallClock)(nil),         // 173: baton.wire.v1.WallClock
+	(*TimeJump)(nil),          // 174: baton.wire.v1.TimeJump
+	(*OperatorAct)(nil),       // 175: baton.wire.v1.OperatorAct
+	(*JoinToken)(nil),         // 176: baton.wire.v1.JoinToken
+	(*JoinTokenUse)(nil),      // 177: baton.wire.v1.JoinTokenUse
+	(*KeyGeneration)(nil),     // 178: baton.wire.v1.KeyGeneration
+	(*WorkerRow)(nil),         // 179: baton.wire.v1.WorkerRow
+	(*Attachment)(nil),        // 180: baton.wire.v1.Attachment
+	(*CachedReply)(nil),       // 181: baton.wire.v1.CachedReply
+	(*ClientWindow)(nil),      // 182: baton.wire.v1.ClientWindow
+	(*Push)(nil),              // 183: baton.wire.v1.Push
+	(*OwnerChange)(nil),       // 184: baton.wire.v1.OwnerChange
+	(*SessionRow)(nil),        // 185: baton.wire.v1.SessionRow
+	(*Migration)(nil),         // 186: baton.wire.v1.Migration
+	(*Job)(nil),               // 187: baton.wire.v1.Job
+	(*PauseBucket)(nil),       // 188: baton.wire.v1.PauseBucket
+	(*Closed)(nil),            // 189: baton.wire.v1.Closed
+	(*Revocation)(nil),        // 190: baton.wire.v1.Revocation
+	(*Row)(nil),               // 191: baton.wire.v1.Row
+	(*SnapshotRecord)(nil),    // 192: baton.wire.v1.SnapshotRecord
+	(*SnapshotBegin)(nil),     // 193: baton.wire.v1.SnapshotBegin
+	(*SnapshotEnd)(nil),       // 194: baton.wire.v1.SnapshotEnd
+	(*SlotRange)(nil),         // 195: baton.wire.v1.SlotRange
+	(*Handoff)(nil),           // 196: baton.wire.v1.Handoff
+	(*CellMember)(nil),        // 197: baton.wire.v1.CellMember
+	(*CellList)(nil),          // 198: baton.wire.v1.CellList
+	(*CellRecord)(nil),        // 199: baton.wire.v1.CellRecord
+	(*Settings)(nil),          // 200: baton.wire.v1.Settings
+	(*RevocationRange)(nil),   // 201: baton.wire.v1.RevocationRange
+	(*CellRow)(nil),           // 202: baton.wire.v1.CellRow
+	(*CellRecovery)(nil),      // 203: baton.wire.v1.CellRecovery
+	(*CellLink)(nil),          // 204: baton.wire.v1.CellLink
+	(*MessageRef)(nil),        // 205: baton.wire.v1.MessageRef
+	(*Receipt)(nil),           // 206: baton.wire.v1.Receipt
+	(*Parcel)(nil),            // 207: baton.wire.v1.Parcel
+	(*ParcelPage)(nil),        // 208: baton.wire.v1.ParcelPage
+	(*ItemPiece)(nil),         // 209: baton.wire.v1.ItemPiece
+	(*CopyItems)(nil),         // 210: baton.wire.v1.CopyItems
+	(*ExportUnowned)(nil),     // 211: baton.wire.v1.ExportUnowned
+	(*CellVersion)(nil),       // 212: baton.wire.v1.CellVersion
+	(*NewCell)(nil),           // 213: baton.wire.v1.NewCell
+	(*AddCell)(nil),           // 214: baton.wire.v1.AddCell
+	(*SetCellState)(nil),      // 215: baton.wire.v1.SetCellState
+	(*PauseHandoffs)(nil),     // 216: baton.wire.v1.PauseHandoffs
+	(*RetireCell)(nil),        // 217: baton.wire.v1.RetireCell
+	(*RemoveCell)(nil),        // 218: baton.wire.v1.RemoveCell
+	(*CopyRoster)(nil),        // 219: baton.wire.v1.CopyRoster
+	(*ExpectSlots)(nil),       // 220: baton.wire.v1.ExpectSlots
+	(*OfferSlots)(nil),        // 221: baton.wire.v1.OfferSlots
+	(*ImportSessions)(nil),    // 222: baton.wire.v1.ImportSessions
+	(*CedeSlots)(nil),         // 223: baton.wire.v1.CedeSlots
+	(*OwnSlots)(nil),          // 224: baton.wire.v1.OwnSlots
+	(*ForgetSlots)(nil),       // 225: baton.wire.v1.ForgetSlots
+	(*DispatchMessages)(nil),  // 226: baton.wire.v1.DispatchMessages
+	(*DeliverMessages)(nil),   // 227: baton.wire.v1.DeliverMessages
+	(*SettleMessages)(nil),    // 228: baton.wire.v1.SettleMessages
+	(*FenceCell)(nil),         // 229: baton.wire.v1.FenceCell
+	(*CellReport)(nil),        // 230: baton.wire.v1.CellReport
+	(*ReconcileCell)(nil),     // 231: baton.wire.v1.ReconcileCell
+	(*PurgeSessions)(nil),     // 232: baton.wire.v1.PurgeSessions
+	(*BeginErasure)(nil),      // 233: baton.wire.v1.BeginErasure
+	(*SweepErasure)(nil),      // 234: baton.wire.v1.SweepErasure
+	(*Erasure)(nil),           // 235: baton.wire.v1.Erasure
+	(*ResolveDeadLetter)(nil), // 236: baton.wire.v1.ResolveDeadLetter
+	(*Suspects_Run)(nil),      // 237: baton.wire.v1.Suspects.Run
+	(Code)(0),                 // 238: baton.wire.v1.Code
+	(*Login)(nil),             // 239: baton.wire.v1.Login
+	(*StreamEnd)(nil),         // 240: baton.wire.v1.StreamEnd
+	(Permission)(0),           // 241: baton.wire.v1.Permission
 }
 var file_wire_log_proto_depIdxs = []int32{
-	15,  // 0: baton.wire.v1.Entry.commands:type_name -> baton.wire.v1.Command
-	21,  // 1: baton.wire.v1.Command.init_cluster:type_name -> baton.wire.v1.InitCluster
-	23,  // 2: baton.wire.v1.Command.register_worker:type_name -> baton.wire.v1.RegisterWorker
-	25,  // 3: baton.wire.v1.Command.fence_worker:type_name -> baton.wire.v1.FenceWorker
-	26,  // 4: baton.wire.v1.Command.set_worker_state:type_name -> baton.wire.v1.SetWorkerState
-	28,  // 5: baton.wire.v1.Command.open:type_name -> baton.wire.v1.OpenSession
-	29,  // 6: baton.wire.v1.Command.attach:type_name -> baton.wire.v1.Attach
-	30,  // 7: baton.wire.v1.Command.detach:type_name -> baton.wire.v1.Detach
-	31,  // 8: baton.wire.v1.Command.claim:type_name -> baton.wire.v1.Claim
-	41,  // 9: baton.wire.v1.Command.write:type_name -> baton.wire.v1.Write
-	70,  // 10: baton.wire.v1.Command.cancel:type_name -> baton.wire.v1.Cancel
-	71,  // 11: baton.wire.v1.Command.ack:type_name -> baton.wire.v1.Ack
-	72,  // 12: baton.wire.v1.Command.close:type_name -> baton.wire.v1.CloseSession
-	91,  // 13: baton.wire.v1.Command.assign:type_name -> baton.wire.v1.Assign
-	93,  // 14: baton.wire.v1.Command.expire:type_name -> baton.wire.v1.Expire
-	94,  // 15: baton.wire.v1.Command.begin:type_name -> baton.wire.v1.BeginMigration
-	96,  // 16: baton.wire.v1.Command.pivot:type_name -> baton.wire.v1.CommitPivot
-	98,  // 17: baton.wire.v1.Command.abort:type_name -> baton.wire.v1.AbortMigration
-	99,  // 18: baton.wire.v1.Command.end:type_name -> baton.wire.v1.EndMigration
-	105, // 19: baton.wire.v1.Command.read_marker:type_name -> baton.wire.v1.ReadMarker
-	106, // 20: baton.wire.v1.Command.locate:type_name -> baton.wire.v1.Locate
-	107, // 21: baton.wire.v1.Command.tick:type_name -> baton.wire.v1.Tick
-	112, // 22: baton.wire.v1.Command.start_job:type_name -> baton.wire.v1.StartJob
-	113, // 23: baton.wire.v1.Command.update_job:type_name -> baton.wire.v1.UpdateJob
-	114, // 24: baton.wire.v1.Command.end_job:type_name -> baton.wire.v1.EndJob
-	115, // 25: baton.wire.v1.Command.rotate_keys:type_name -> baton.wire.v1.RotateKeys
-	22,  // 26: baton.wire.v1.Command.set_lease:type_name -> baton.wire.v1.SetLease
-	27,  // 27: baton.wire.v1.Command.remove_worker:type_name -> baton.wire.v1.RemoveWorker
-	116, // 28: baton.wire.v1.Command.make_join_token:type_name -> baton.wire.v1.MakeJoinToken
-	117, // 29: baton.wire.v1.Command.use_join_token:type_name -> baton.wire.v1.UseJoinToken
-	118, // 30: baton.wire.v1.Command.revoke_join_token:type_name -> baton.wire.v1.RevokeJoinToken
-	146, // 31: baton.wire.v1.Command.set_backup_policy:type_name -> baton.wire.v1.SetBackupPolicy
-	153, // 32: baton.wire.v1.Command.note_archive:type_name -> baton.wire.v1.NoteArchive
-	92,  // 33: baton.wire.v1.Command.inherit:type_name -> baton.wire.v1.Inherit
-	119, // 34: baton.wire.v1.Command.key_write:type_name -> baton.wire.v1.KeyWrite
-	128, // 35: baton.wire.v1.Command.set_limits:type_name -> baton.wire.v1.SetLimits
-	134, // 36: baton.wire.v1.Command.note_act:type_name -> baton.wire.v1.NoteAct
-	166, // 37: baton.wire.v1.Command.raise_level:type_name -> baton.wire.v1.RaiseLevel
-	164, // 38: baton.wire.v1.Command.note_run:type_name -> baton.wire.v1.NoteRun
-	135, // 39: baton.wire.v1.Command.revoke:type_name -> baton.wire.v1.Revoke
-	162, // 40: baton.wire.v1.Command.lift_revocation:type_name -> baton.wire.v1.LiftRevocation
-	163, // 41: baton.wire.v1.Command.replace_secret:type_name -> baton.wire.v1.ReplaceSecret
-	100, // 42: baton.wire.v1.Command.move_idle:type_name -> baton.wire.v1.MoveIdle
-	108, // 43: baton.wire.v1.Command.sync_time:type_name -> baton.wire.v1.SyncTime
-	137, // 44: baton.wire.v1.Command.create_api_token:type_name -> baton.wire.v1.CreateAPIToken
-	161, // 45: baton.wire.v1.Command.revoke_api_token:type_name -> baton.wire.v1.RevokeAPIToken
-	209, // 46: baton.wire.v1.Command.add_cell:type_name -> baton.wire.v1.AddCell
-	210, // 47: baton.wire.v1.Command.set_cell_state:type_name -> baton.wire.v1.SetCellState
-	211, // 48: baton.wire.v1.Command.pause_handoffs:type_name -> baton.wire.v1.PauseHandoffs
-	212, // 49: baton.wire.v1.Command.retire_cell:type_name -> baton.wire.v1.RetireCell
-	213, // 50: baton.wire.v1.Command.remove_cell:type_name -> baton.wire.v1.RemoveCell
-	214, // 51: baton.wire.v1.Command.copy_roster:type_name -> baton.wire.v1.CopyRoster
-	215, // 52: baton.wire.v1.Command.expect_slots:type_name -> baton.wire.v1.ExpectSlots
-	216, // 53: baton.wire.v1.Command.offer_slots:type_name -> baton.wire.v1.OfferSlots
-	217, // 54: baton.wire.v1.Command.import_sessions:type_name -> baton.wire.v1.ImportSessions
-	218, // 55: baton.wire.v1.Command.cede_slots:type_name -> baton.wire.v1.CedeSlots
-	219, // 56: baton.wire.v1.Command.own_slots:type_name -> baton.wire.v1.OwnSlots
-	220, // 57: baton.wire.v1.Command.forget_slots:type_name -> baton.wire.v1.ForgetSlots
-	221, // 58: baton.wire.v1.Command.dispatch_messages:type_name -> baton.wire.v1.DispatchMessages
-	222, // 59: baton.wire.v1.Command.deliver_messages:type_name -> baton.wire.v1.DeliverMessages
-	223, // 60: baton.wire.v1.Command.settle_messages:type_name -> baton.wire.v1.SettleMessages
-	224, // 61: baton.wire.v1.Command.fence_cell:type_name -> baton.wire.v1.FenceCell
-	226, // 62: baton.wire.v1.Command.reconcile_cell:type_name -> baton.wire.v1.ReconcileCell
-	227, // 63: baton.wire.v1.Command.purge_sessions:type_name -> baton.wire.v1.PurgeSessions
-	101, // 64: baton.wire.v1.Command.sleep:type_name -> baton.wire.v1.Sleep
-	206, // 65: baton.wire.v1.Command.export_unowned:type_name -> baton.wire.v1.ExportUnowned
-	205, // 66: baton.wire.v1.Command.copy_items:type_name -> baton.wire.v1.CopyItems
-	102, // 67: baton.wire.v1.Command.report_disk:type_name -> baton.wire.v1.ReportDisk
-	104, // 68: baton.wire.v1.Command.report_apps:type_name -> baton.wire.v1.ReportApps
-	74,  // 69: baton.wire.v1.Command.close_unowned:type_name -> baton.wire.v1.CloseUnowned
-	103, // 70: baton.wire.v1.Command.report_lag:type_name -> baton.wire.v1.ReportLag
-	85,  // 71: baton.wire.v1.Command.begin_restore:type_name -> baton.wire.v1.BeginRestore
-	86,  // 72: baton.wire.v1.Command.stage_restore:type_name -> baton.wire.v1.StageRestore
-	88,  // 73: baton.wire.v1.Command.end_restore:type_name -> baton.wire.v1.EndRestore
-	159, // 74: baton.wire.v1.Command.set_trust:type_name -> baton.wire.v1.SetTrust
-	228, // 75: baton.wire.v1.Command.begin_erasure:type_name -> baton.wire.v1.BeginErasure
-	229, // 76: baton.wire.v1.Command.sweep_erasure:type_name -> baton.wire.v1.SweepErasure
-	73,  // 77: baton.wire.v1.Command.renew_session:type_name -> baton.wire.v1.RenewSession
-	89,  // 78: baton.wire.v1.Command.record_refusal:type_name -> baton.wire.v1.RecordRefusal
-	231, // 79: baton.wire.v1.Command.resolve_dead_letter:type_name -> baton.wire.v1.ResolveDeadLetter
-	75,  // 80: baton.wire.v1.Command.save_login:type_name -> baton.wire.v1.SaveLogin
-	78,  // 81: baton.wire.v1.Command.prolong_login:type_name -> baton.wire.v1.ProlongLogin
-	79,  // 82: baton.wire.v1.Command.end_login:type_name -> baton.wire.v1.EndLogin
-	80,  // 83: baton.wire.v1.Command.end_user_logins:type_name -> baton.wire.v1.EndUserLogins
-	84,  // 84: baton.wire.v1.Command.record_ended_logins:type_name -> baton.wire.v1.RecordEndedLogins
-	81,  // 85: baton.wire.v1.Command.end_site_logins:type_name -> baton.wire.v1.EndSiteLogins
-	82,  // 86: baton.wire.v1.Command.reset_site:type_name -> baton.wire.v1.ResetSite
-	83,  // 87: baton.wire.v1.Command.check_import:type_name -> baton.wire.v1.CheckImport
-	233, // 88: baton.wire.v1.Result.code:type_name -> baton.wire.v1.Code
-	39,  // 89: baton.wire.v1.Result.reply:type_name -> baton.wire.v1.Reply
-	180, // 90: baton.wire.v1.Result.row:type_name -> baton.wire.v1.SessionRow
-	181, // 91: baton.wire.v1.Result.migration:type_name -> baton.wire.v1.Migration
-	16,  // 92: baton.wire.v1.Result.batch:type_name -> baton.wire.v1.Result
-	17,  // 93: baton.wire.v1.Result.location:type_name -> baton.wire.v1.Location
-	182, // 94: baton.wire.v1.Result.job:type_name -> baton.wire.v1.Job
-	122, // 95: baton.wire.v1.Result.keys:type_name -> baton.wire.v1.KeyAnswer
-	201, // 96: baton.wire.v1.Result.receipts:type_name -> baton.wire.v1.Receipt
-	19,  // 97: baton.wire.v1.Location.owner:type_name -> baton.wire.v1.Owner
-	20,  // 98: baton.wire.v1.Location.endpoint:type_name -> baton.wire.v1.Endpoint
-	233, // 99: baton.wire.v1.Location.gone:type_name -> baton.wire.v1.Code
-	18,  // 100: baton.wire.v1.Location.expulsions:type_name -> baton.wire.v1.Expulsions
-	208, // 101: baton.wire.v1.InitCluster.cell:type_name -> baton.wire.v1.NewCell
-	20,  // 102: baton.wire.v1.RegisterWorker.endpoint:type_name -> baton.wire.v1.Endpoint
-	24,  // 103: baton.wire.v1.RegisterWorker.place:type_name -> baton.wire.v1.Place
-	0,   // 104: baton.wire.v1.SetWorkerState.state:type_name -> baton.wire.v1.WorkerState
-	19,  // 105: baton.wire.v1.OpenSession.owner:type_name -> baton.wire.v1.Owner
-	90,  // 106: baton.wire.v1.OpenSession.keys:type_name -> baton.wire.v1.OpenKeys
-	19,  // 107: baton.wire.v1.Attach.owner:type_name -> baton.wire.v1.Owner
-	234, // 108: baton.wire.v1.Attach.login:type_name -> baton.wire.v1.Login
-	19,  // 109: baton.wire.v1.Detach.owner:type_name -> baton.wire.v1.Owner
-	19,  // 110: baton.wire.v1.Claim.owner:type_name -> baton.wire.v1.Owner
-	35,  // 111: baton.wire.v1.CollectionChange.items:type_name -> baton.wire.v1.ItemChange
-	36,  // 112: baton.wire.v1.ItemChange.replaced:type_name -> baton.wire.v1.Replaced
-	59,  // 113: baton.wire.v1.Read.attempt:type_name -> baton.wire.v1.AttemptRef
-	32,  // 114: baton.wire.v1.Page.items:type_name -> baton.wire.v1.Change
-	33,  // 115: baton.wire.v1.Page.collections:type_name -> baton.wire.v1.Collection
-	233, // 116: baton.wire.v1.Reply.code:type_name -> baton.wire.v1.Code
-	19,  // 117: baton.wire.v1.Write.owner:type_name -> baton.wire.v1.Owner
-	46,  // 118: baton.wire.v1.Write.client:type_name -> baton.wire.v1.ClientOrigin
-	47,  // 119: baton.wire.v1.Write.node:type_name -> baton.wire.v1.NodeOrigin
-	48,  // 120: baton.wire.v1.Write.timer:type_name -> baton.wire.v1.TimerOrigin
-	49,  // 121: baton.wire.v1.Write.delivery:type_name -> baton.wire.v1.Delivery
-	50,  // 122: baton.wire.v1.Write.hook:type_name -> baton.wire.v1.HookOrigin
-	42,  // 123: baton.wire.v1.Write.unowned:type_name -> baton.wire.v1.UnownedOrigin
-	39,  // 124: baton.wire.v1.Write.reply:type_name -> baton.wire.v1.Reply
-	32,  // 125: baton.wire.v1.Write.changes:type_name -> baton.wire.v1.Change
-	57,  // 126: baton.wire.v1.Write.timers:type_name -> baton.wire.v1.TimerChange
-	51,  // 127: baton.wire.v1.Write.sends:type_name -> baton.wire.v1.Message
-	54,  // 128: baton.wire.v1.Write.members:type_name -> baton.wire.v1.MemberChange
-	34,  // 129: baton.wire.v1.Write.collections:type_name -> baton.wire.v1.CollectionChange
-	45,  // 130: baton.wire.v1.Write.listing:type_name -> baton.wire.v1.Listing
-	44,  // 131: baton.wire.v1.Write.attributes:type_name -> baton.wire.v1.SessionAttributes
-	40,  // 132: baton.wire.v1.UnownedOrigin.record:type_name -> baton.wire.v1.KeyedCall
-	43,  // 133: baton.wire.v1.UnownedOrigin.open:type_name -> baton.wire.v1.UnownedOpen
-	19,  // 134: baton.wire.v1.NodeOrigin.caller:type_name -> baton.wire.v1.Owner
-	40,  // 135: baton.wire.v1.NodeOrigin.record:type_name -> baton.wire.v1.KeyedCall
-	59,  // 136: baton.wire.v1.NodeOrigin.report:type_name -> baton.wire.v1.AttemptRef
-	55,  // 137: baton.wire.v1.TimerOrigin.id:type_name -> baton.wire.v1.TimerID
-	233, // 138: baton.wire.v1.Delivery.failure:type_name -> baton.wire.v1.Code
-	233, // 139: baton.wire.v1.Message.failure:type_name -> baton.wire.v1.Code
-	52,  // 140: baton.wire.v1.Message.open:type_name -> baton.wire.v1.MessageOpen
-	53,  // 141: baton.wire.v1.MemberChange.member:type_name -> baton.wire.v1.Member
-	1,   // 142: baton.wire.v1.TimerID.kind:type_name -> baton.wire.v1.TimerKind
-	55,  // 143: baton.wire.v1.Timer.id:type_name -> baton.wire.v1.TimerID
-	60,  // 144: baton.wire.v1.Timer.state:type_name -> baton.wire.v1.TimerState
-	58,  // 145: baton.wire.v1.Timer.attempt:type_name -> baton.wire.v1.Attempt
-	55,  // 146: baton.wire.v1.TimerChange.id:type_name -> baton.wire.v1.TimerID
-	60,  // 147: baton.wire.v1.TimerChange.state:type_name -> baton.wire.v1.TimerState
-	58,  // 148: baton.wire.v1.TimerChange.attempt:type_name -> baton.wire.v1.Attempt
-	19,  // 149: baton.wire.v1.Attempt.runner:type_name -> baton.wire.v1.Owner
-	55,  // 150: baton.wire.v1.AttemptRef.task:type_name -> baton.wire.v1.TimerID
-	39,  // 151: baton.wire.v1.TimerState.failure:type_name -> baton.wire.v1.Reply
-	63,  // 152: baton.wire.v1.TimerState.kept:type_name -> baton.wire.v1.FailedWork
-	61,  // 153: baton.wire.v1.TimerState.stream:type_name -> baton.wire.v1.StreamRecord
-	39,  // 154: baton.wire.v1.TimerState.result:type_name -> baton.wire.v1.Reply
-	62,  // 155: baton.wire.v1.TimerState.losses:type_name -> baton.wire.v1.TaskLosses
-	235, // 156: baton.wire.v1.StreamRecord.end:type_name -> baton.wire.v1.StreamEnd
-	39,  // 157: baton.wire.v1.FailedWork.error:type_name -> baton.wire.v1.Reply
-	55,  // 158: baton.wire.v1.ResolveFailure.timer:type_name -> baton.wire.v1.TimerID
-	13,  // 159: baton.wire.v1.ResolveFailure.step:type_name -> baton.wire.v1.ResolveFailure.Step
-	59,  // 160: baton.wire.v1.TaskReport.attempt:type_name -> baton.wire.v1.AttemptRef
-	39,  // 161: baton.wire.v1.TaskReport.result:type_name -> baton.wire.v1.Reply
-	62,  // 162: baton.wire.v1.TaskReport.losses:type_name -> baton.wire.v1.TaskLosses
-	67,  // 163: baton.wire.v1.TaskReport.stream_sends:type_name -> baton.wire.v1.StreamSend
-	66,  // 164: baton.wire.v1.TaskReport.steps:type_name -> baton.wire.v1.StepReport
-	32,  // 165: baton.wire.v1.StepReport.outcomes:type_name -> baton.wire.v1.Change
-	63,  // 166: baton.wire.v1.StepReport.hold:type_name -> baton.wire.v1.FailedWork
-	59,  // 167: baton.wire.v1.TaskCall.attempt:type_name -> baton.wire.v1.AttemptRef
-	65,  // 168: baton.wire.v1.TaskCall.step:type_name -> baton.wire.v1.TaskReport
-	19,  // 169: baton.wire.v1.Cancel.owner:type_name -> baton.wire.v1.Owner
-	19,  // 170: baton.wire.v1.Ack.owner:type_name -> baton.wire.v1.Owner
-	19,  // 171: baton.wire.v1.CloseSession.owner:type_name -> baton.wire.v1.Owner
-	40,  // 172: baton.wire.v1.CloseSession.key:type_name -> baton.wire.v1.KeyedCall
-	40,  // 173: baton.wire.v1.CloseUnowned.key:type_name -> baton.wire.v1.KeyedCall
-	40,  // 174: baton.wire.v1.SaveLogin.record:type_name -> baton.wire.v1.KeyedCall
-	77,  // 175: baton.wire.v1.SaveLogin.value:type_name -> baton.wire.v1.LoginValue
-	32,  // 176: baton.wire.v1.SaveLogin.fields:type_name -> baton.wire.v1.Change
-	76,  // 177: baton.wire.v1.SaveLogin.imported:type_name -> baton.wire.v1.ImportedLogin
-	40,  // 178: baton.wire.v1.EndLogin.record:type_name -> baton.wire.v1.KeyedCall
-	40,  // 179: baton.wire.v1.RecordEndedLogins.record:type_name -> baton.wire.v1.KeyedCall
-	87,  // 180: baton.wire.v1.StageRestore.page:type_name -> baton.wire.v1.RestorePage
-	32,  // 181: baton.wire.v1.RestorePage.keys:type_name -> baton.wire.v1.Change
-	57,  // 182: baton.wire.v1.RestorePage.timers:type_name -> baton.wire.v1.TimerChange
-	34,  // 183: baton.wire.v1.RestorePage.collection:type_name -> baton.wire.v1.CollectionChange
-	45,  // 184: baton.wire.v1.RestorePage.listing:type_name -> baton.wire.v1.Listing
-	185, // 185: baton.wire.v1.EndRestore.revocations:type_name -> baton.wire.v1.Revocation
-	40,  // 186: baton.wire.v1.RecordRefusal.key:type_name -> baton.wire.v1.KeyedCall
-	233, // 187: baton.wire.v1.RecordRefusal.code:type_name -> baton.wire.v1.Code
-	40,  // 188: baton.wire.v1.OpenKeys.own:type_name -> baton.wire.v1.KeyedCall
-	40,  // 189: baton.wire.v1.OpenKeys.call:type_name -> baton.wire.v1.KeyedCall
-	19,  // 190: baton.wire.v1.Assign.owner:type_name -> baton.wire.v1.Owner
-	111, // 191: baton.wire.v1.Inherit.sessions:type_name -> baton.wire.v1.PlannedMove
-	19,  // 192: baton.wire.v1.Inherit.new_owners:type_name -> baton.wire.v1.Owner
-	19,  // 193: baton.wire.v1.BeginMigration.source:type_name -> baton.wire.v1.Owner
-	19,  // 194: baton.wire.v1.BeginMigration.target:type_name -> baton.wire.v1.Owner
-	2,   // 195: baton.wire.v1.BeginMigration.reason:type_name -> baton.wire.v1.Reason
-	95,  // 196: baton.wire.v1.BeginMigration.metadata:type_name -> baton.wire.v1.Label
-	97,  // 197: baton.wire.v1.CommitPivot.batch:type_name -> baton.wire.v1.BatchedPivot
-	19,  // 198: baton.wire.v1.MoveIdle.source:type_name -> baton.wire.v1.Owner
-	111, // 199: baton.wire.v1.MoveIdle.moves:type_name -> baton.wire.v1.PlannedMove
-	19,  // 200: baton.wire.v1.MoveIdle.targets:type_name -> baton.wire.v1.Owner
-	19,  // 201: baton.wire.v1.Sleep.owner:type_name -> baton.wire.v1.Owner
-	19,  // 202: baton.wire.v1.ReportDisk.owner:type_name -> baton.wire.v1.Owner
-	19,  // 203: baton.wire.v1.ReportLag.owner:type_name -> baton.wire.v1.Owner
-	19,  // 204: baton.wire.v1.ReportApps.owner:type_name -> baton.wire.v1.Owner
-	19,  // 205: baton.wire.v1.ReadMarker.owner:type_name -> baton.wire.v1.Owner
-	4,   // 206: baton.wire.v1.SyncTime.decision:type_name -> baton.wire.v1.JumpDecision
-	3,   // 207: baton.wire.v1.SyncTime.wait:type_name -> baton.wire.v1.JumpWait
-	109, // 208: baton.wire.v1.SyncTime.clocks:type_name -> baton.wire.v1.VoterClock
-	5,   // 209: baton.wire.v1.StartJob.kind:type_name -> baton.wire.v1.JobKind
-	111, // 210: baton.wire.v1.StartJob.plan:type_name -> baton.wire.v1.PlannedMove
-	19,  // 211: baton.wire.v1.StartJob.targets:type_name -> baton.wire.v1.Owner
-	110, // 212: baton.wire.v1.StartJob.pace:type_name -> baton.wire.v1.Pace
-	7,   // 213: baton.wire.v1.StartJob.placement:type_name -> baton.wire.v1.Placement
-	6,   // 214: baton.wire.v1.UpdateJob.state:type_name -> baton.wire.v1.JobState
-	110, // 215: baton.wire.v1.UpdateJob.pace:type_name -> baton.wire.v1.Pace
-	6,   // 216: baton.wire.v1.EndJob.state:type_name -> baton.wire.v1.JobState
-	233, // 217: baton.wire.v1.EndJob.code:type_name -> baton.wire.v1.Code
-	138, // 218: baton.wire.v1.MakeJoinToken.maker:type_name -> baton.wire.v1.Maker
-	120, // 219: baton.wire.v1.KeyWrite.ops:type_name -> baton.wire.v1.KeyOp
-	9,   // 220: baton.wire.v1.KeyOp.kind:type_name -> baton.wire.v1.KeyOpKind
-	233, // 221: baton.wire.v1.KeyReply.code:type_name -> baton.wire.v1.Code
-	121, // 222: baton.wire.v1.KeyReply.items:type_name -> baton.wire.v1.KeyReply
-	121, // 223: baton.wire.v1.KeyAnswer.replies:type_name -> baton.wire.v1.KeyReply
-	125, // 224: baton.wire.v1.KeyHistory.removals:type_name -> baton.wire.v1.KeyRemoval
-	127, // 225: baton.wire.v1.KeyWriter.answers:type_name -> baton.wire.v1.KeyAnswered
-	122, // 226: baton.wire.v1.KeyAnswered.answer:type_name -> baton.wire.v1.KeyAnswer
-	132, // 227: baton.wire.v1.SetLimits.identity_quota:type_name -> baton.wire.v1.Quota
-	132, // 228: baton.wire.v1.SetLimits.address_quota:type_name -> baton.wire.v1.Quota
-	133, // 229: baton.wire.v1.SetLimits.key_quota:type_name -> baton.wire.v1.KeyQuota
-	131, // 230: baton.wire.v1.SetLimits.tuning:type_name -> baton.wire.v1.Tuning
-	129, // 231: baton.wire.v1.SetLimits.access:type_name -> baton.wire.v1.AccessRules
-	138, // 232: baton.wire.v1.SetLimits.maker:type_name -> baton.wire.v1.Maker
-	130, // 233: baton.wire.v1.AccessRules.rules:type_name -> baton.wire.v1.AccessRule
-	10,  // 234: baton.wire.v1.APIToken.role:type_name -> baton.wire.v1.TokenRole
-	236, // 235: baton.wire.v1.APIToken.permission:type_name -> baton.wire.v1.Permission
-	132, // 236: baton.wire.v1.APIToken.quota:type_name -> baton.wire.v1.Quota
-	136, // 237: baton.wire.v1.CreateAPIToken.token:type_name -> baton.wire.v1.APIToken
-	138, // 238: baton.wire.v1.CreateAPIToken.maker:type_name -> baton.wire.v1.Maker
-	140, // 239: baton.wire.v1.Trust.credentials:type_name -> baton.wire.v1.Credential
-	141, // 240: baton.wire.v1.Trust.succession:type_name -> baton.wire.v1.Succession
-	142, // 241: baton.wire.v1.Succession.sealed:type_name -> baton.wire.v1.SealedKeys
-	144, // 242: baton.wire.v1.BackupPolicy.makers:type_name -> baton.wire.v1.BackupMakers
-	145, // 243: baton.wire.v1.BackupPolicy.pause:type_name -> baton.wire.v1.BackupPause
-	143, // 244: baton.wire.v1.SetBackupPolicy.policy:type_name -> baton.wire.v1.BackupPolicy
-	138, // 245: baton.wire.v1.SetBackupPolicy.maker:type_name -> baton.wire.v1.Maker
-	148, // 246: baton.wire.v1.ArchiveProgress.manifest:type_name -> baton.wire.v1.ArchiveManifest
-	154, // 247: baton.wire.v1.ArchiveProgress.foreign:type_name -> baton.wire.v1.ArchivedFile
-	154, // 248: baton.wire.v1.ArchiveManifest.bases:type_name -> baton.wire.v1.ArchivedFile
-	154, // 249: baton.wire.v1.ArchiveManifest.runs:type_name -> baton.wire.v1.ArchivedFile
-	149, // 250: baton.wire.v1.ArchiveManifest.losses:type_name -> baton.wire.v1.ArchiveSpan
-	150, // 251: baton.wire.v1.ArchiveManifest.clock:type_name -> baton.wire.v1.ArchiveClock
-	151, // 252: baton.wire.v1.ArchiveClock.doubts:type_name -> baton.wire.v1.TimeDoubt
-	151, // 253: baton.wire.v1.ArchiveClock.open:type_name -> baton.wire.v1.TimeDoubt
-	149, // 254: baton.wire.v1.ArchiveInspection.losses:type_name -> baton.wire.v1.ArchiveSpan
-	154, // 255: baton.wire.v1.NoteArchive.segment:type_name -> baton.wire.v1.ArchivedFile
-	154, // 256: baton.wire.v1.NoteArchive.base:type_name -> baton.wire.v1.ArchivedFile
-	148, // 257: baton.wire.v1.NoteArchive.manifest:type_name -> baton.wire.v1.ArchiveManifest
-	152, // 258: baton.wire.v1.NoteArchive.inspection:type_name -> baton.wire.v1.ArchiveInspection
-	154, // 259: baton.wire.v1.NoteArchive.foreign:type_name -> baton.wire.v1.ArchivedFile
-	156, // 260: baton.wire.v1.SegmentRecord.begin:type_name -> baton.wire.v1.SegmentBegin
-	157, // 261: baton.wire.v1.SegmentRecord.entry:type_name -> baton.wire.v1.SegmentEntry
-	158, // 262: baton.wire.v1.SegmentRecord.end:type_name -> baton.wire.v1.SegmentEnd
-	139, // 263: baton.wire.v1.SetTrust.trust:type_name -> baton.wire.v1.Trust
-	160, // 264: baton.wire.v1.SetTrust.lock_out:type_name -> baton.wire.v1.LockOut
-	115, // 265: baton.wire.v1.LockOut.keys:type_name -> baton.wire.v1.RotateKeys
-	129, // 266: baton.wire.v1.LockOut.access:type_name -> baton.wire.v1.AccessRules
-	19,  // 267: baton.wire.v1.NoteRun.owner:type_name -> baton.wire.v1.Owner
-	232, // 268: baton.wire.v1.Suspects.runs:type_name -> baton.wire.v1.Suspects.Run
-	19,  // 269: baton.wire.v1.ClusterRow.low_disks:type_name -> baton.wire.v1.Owner
-	173, // 270: baton.wire.v1.ClusterRow.keys:type_name -> baton.wire.v1.KeyGeneration
-	170, // 271: baton.wire.v1.ClusterRow.acts:type_name -> baton.wire.v1.OperatorAct
-	132, // 272: baton.wire.v1.ClusterRow.identity_quota:type_name -> baton.wire.v1.Quota
-	132, // 273: baton.wire.v1.ClusterRow.address_quota:type_name -> baton.wire.v1.Quota
-	168, // 274: baton.wire.v1.ClusterRow.wall_clock:type_name -> baton.wire.v1.WallClock
-	131, // 275: baton.wire.v1.ClusterRow.tuning:type_name -> baton.wire.v1.Tuning
-	129, // 276: baton.wire.v1.ClusterRow.access:type_name -> baton.wire.v1.AccessRules
-	169, // 277: baton.wire.v1.WallClock.jumps:type_name -> baton.wire.v1.TimeJump
-	3,   // 278: baton.wire.v1.WallClock.wait:type_name -> baton.wire.v1.JumpWait
-	109, // 279: baton.wire.v1.WallClock.clocks:type_name -> baton.wire.v1.VoterClock
-	172, // 280: baton.wire.v1.JoinToken.uses:type_name -> baton.wire.v1.JoinTokenUse
-	20,  // 281: baton.wire.v1.WorkerRow.endpoint:type_name -> baton.wire.v1.Endpoint
-	0,   // 282: baton.wire.v1.WorkerRow.state:type_name -> baton.wire.v1.WorkerState
-	24,  // 283: baton.wire.v1.WorkerRow.place:type_name -> baton.wire.v1.Place
-	39,  // 284: baton.wire.v1.CachedReply.reply:type_name -> baton.wire.v1.Reply
-	176, // 285: baton.wire.v1.ClientWindow.replies:type_name -> baton.wire.v1.CachedReply
-	19,  // 286: baton.wire.v1.OwnerChange.owner:type_name -> baton.wire.v1.Owner
-	19,  // 287: baton.wire.v1.SessionRow.owner:type_name -> baton.wire.v1.Owner
-	175, // 288: baton.wire.v1.SessionRow.attachments:type_name -> baton.wire.v1.Attachment
-	32,  // 289: baton.wire.v1.SessionRow.state:type_name -> baton.wire.v1.Change
-	177, // 290: baton.wire.v1.SessionRow.clients:type_name -> baton.wire.v1.ClientWindow
-	178, // 291: baton.wire.v1.SessionRow.outbox:type_name -> baton.wire.v1.Push
-	179, // 292: baton.wire.v1.SessionRow.history:type_name -> baton.wire.v1.OwnerChange
-	56,  // 293: baton.wire.v1.SessionRow.timers:type_name -> baton.wire.v1.Timer
-	53,  // 294: baton.wire.v1.SessionRow.members:type_name -> baton.wire.v1.Member
-	18,  // 295: baton.wire.v1.SessionRow.expulsions:type_name -> baton.wire.v1.Expulsions
-	45,  // 296: baton.wire.v1.SessionRow.listing:type_name -> baton.wire.v1.Listing
-	33,  // 297: baton.wire.v1.SessionRow.collections:type_name -> baton.wire.v1.Collection
-	19,  // 298: baton.wire.v1.Migration.source:type_name -> baton.wire.v1.Owner
-	19,  // 299: baton.wire.v1.Migration.target:type_name -> baton.wire.v1.Owner
-	11,  // 300: baton.wire.v1.Migration.phase:type_name -> baton.wire.v1.Phase
-	2,   // 301: baton.wire.v1.Migration.reason:type_name -> baton.wire.v1.Reason
-	95,  // 302: baton.wire.v1.Migration.metadata:type_name -> baton.wire.v1.Label
-	5,   // 303: baton.wire.v1.Job.kind:type_name -> baton.wire.v1.JobKind
-	6,   // 304: baton.wire.v1.Job.state:type_name -> baton.wire.v1.JobState
-	110, // 305: baton.wire.v1.Job.pace:type_name -> baton.wire.v1.Pace
-	7,   // 306: baton.wire.v1.Job.placement:type_name -> baton.wire.v1.Placement
-	233, // 307: baton.wire.v1.Job.code:type_name -> baton.wire.v1.Code
-	183, // 308: baton.wire.v1.Job.pauses:type_name -> baton.wire.v1.PauseBucket
-	111, // 309: baton.wire.v1.Job.plan:type_name -> baton.wire.v1.PlannedMove
-	19,  // 310: baton.wire.v1.Job.targets:type_name -> baton.wire.v1.Owner
-	233, // 311: baton.wire.v1.Closed.why:type_name -> baton.wire.v1.Code
-	188, // 312: baton.wire.v1.SnapshotRecord.begin:type_name -> baton.wire.v1.SnapshotBegin
-	186, // 313: baton.wire.v1.SnapshotRecord.row:type_name -> baton.wire.v1.Row
-	133, // 314: baton.wire.v1.SnapshotRecord.key_quota:type_name -> baton.wire.v1.KeyQuota
-	126, // 315: baton.wire.v1.SnapshotRecord.key_writer:type_name -> baton.wire.v1.KeyWriter
-	124, // 316: baton.wire.v1.SnapshotRecord.key_history:type_name -> baton.wire.v1.KeyHistory
-	123, // 317: baton.wire.v1.SnapshotRecord.key:type_name -> baton.wire.v1.KeyRow
-	189, // 318: baton.wire.v1.SnapshotRecord.end:type_name -> baton.wire.v1.SnapshotEnd
-	12,  // 319: baton.wire.v1.CellMember.state:type_name -> baton.wire.v1.CellState
-	192, // 320: baton.wire.v1.CellList.members:type_name -> baton.wire.v1.CellMember
-	190, // 321: baton.wire.v1.CellRecord.slots:type_name -> baton.wire.v1.SlotRange
-	191, // 322: baton.wire.v1.CellRecord.outgoing:type_name -> baton.wire.v1.Handoff
-	191, // 323: baton.wire.v1.CellRecord.incoming:type_name -> baton.wire.v1.Handoff
-	193, // 324: baton.wire.v1.CellRecord.cells:type_name -> baton.wire.v1.CellList
-	190, // 325: baton.wire.v1.CellRecord.given:type_name -> baton.wire.v1.SlotRange
-	199, // 326: baton.wire.v1.CellRecord.received:type_name -> baton.wire.v1.CellLink
-	174, // 327: baton.wire.v1.CellRecord.workers:type_name -> baton.wire.v1.WorkerRow
-	195, // 328: baton.wire.v1.CellRecord.settings:type_name -> baton.wire.v1.Settings
-	173, // 329: baton.wire.v1.Settings.keys:type_name -> baton.wire.v1.KeyGeneration
-	136, // 330: baton.wire.v1.Settings.api_tokens:type_name -> baton.wire.v1.APIToken
-	139, // 331: baton.wire.v1.Settings.trust:type_name -> baton.wire.v1.Trust
-	132, // 332: baton.wire.v1.Settings.identity_quota:type_name -> baton.wire.v1.Quota
-	132, // 333: baton.wire.v1.Settings.address_quota:type_name -> baton.wire.v1.Quota
-	133, // 334: baton.wire.v1.Settings.key_quotas:type_name -> baton.wire.v1.KeyQuota
-	131, // 335: baton.wire.v1.Settings.tuning:type_name -> baton.wire.v1.Tuning
-	129, // 336: baton.wire.v1.Settings.access:type_name -> baton.wire.v1.AccessRules
-	143, // 337: baton.wire.v1.Settings.backup_policy:type_name -> baton.wire.v1.BackupPolicy
-	185, // 338: baton.wire.v1.RevocationRange.revocations:type_name -> baton.wire.v1.Revocation
-	194, // 339: baton.wire.v1.CellRow.record:type_name -> baton.wire.v1.CellRecord
-	219, // 340: baton.wire.v1.CellRow.ceded:type_name -> baton.wire.v1.OwnSlots
-	198, // 341: baton.wire.v1.CellRow.recovery:type_name -> baton.wire.v1.CellRecovery
-	200, // 342: baton.wire.v1.CellLink.batch:type_name -> baton.wire.v1.MessageRef
-	201, // 343: baton.wire.v1.CellLink.receipts:type_name -> baton.wire.v1.Receipt
-	233, // 344: baton.wire.v1.Receipt.code:type_name -> baton.wire.v1.Code
-	51,  // 345: baton.wire.v1.Parcel.inbox:type_name -> baton.wire.v1.Message
-	51,  // 346: baton.wire.v1.Parcel.outgoing:type_name -> baton.wire.v1.Message
-	185, // 347: baton.wire.v1.Parcel.revocations:type_name -> baton.wire.v1.Revocation
-	19,  // 348: baton.wire.v1.Parcel.target:type_name -> baton.wire.v1.Owner
-	186, // 349: baton.wire.v1.ParcelPage.rows:type_name -> baton.wire.v1.Row
-	186, // 350: baton.wire.v1.ItemPiece.rows:type_name -> baton.wire.v1.Row
-	191, // 351: baton.wire.v1.CopyItems.handoff:type_name -> baton.wire.v1.Handoff
-	191, // 352: baton.wire.v1.ExportUnowned.handoff:type_name -> baton.wire.v1.Handoff
-	12,  // 353: baton.wire.v1.SetCellState.state:type_name -> baton.wire.v1.CellState
-	194, // 354: baton.wire.v1.CopyRoster.records:type_name -> baton.wire.v1.CellRecord
-	196, // 355: baton.wire.v1.CopyRoster.revocations:type_name -> baton.wire.v1.RevocationRange
-	191, // 356: baton.wire.v1.ExpectSlots.handoff:type_name -> baton.wire.v1.Handoff
-	191, // 357: baton.wire.v1.OfferSlots.handoff:type_name -> baton.wire.v1.Handoff
-	191, // 358: baton.wire.v1.ImportSessions.handoff:type_name -> baton.wire.v1.Handoff
-	207, // 359: baton.wire.v1.ImportSessions.roster:type_name -> baton.wire.v1.CellVersion
-	202, // 360: baton.wire.v1.ImportSessions.parcels:type_name -> baton.wire.v1.Parcel
-	203, // 361: baton.wire.v1.ImportSessions.pages:type_name -> baton.wire.v1.ParcelPage
-	186, // 362: baton.wire.v1.ImportSessions.rows:type_name -> baton.wire.v1.Row
-	185, // 363: baton.wire.v1.ImportSessions.revocations:type_name -> baton.wire.v1.Revocation
-	204, // 364: baton.wire.v1.ImportSessions.pieces:type_name -> baton.wire.v1.ItemPiece
-	191, // 365: baton.wire.v1.CedeSlots.handoff:type_name -> baton.wire.v1.Handoff
-	191, // 366: baton.wire.v1.OwnSlots.handoff:type_name -> baton.wire.v1.Handoff
-	191, // 367: baton.wire.v1.ForgetSlots.handoff:type_name -> baton.wire.v1.Handoff
-	51,  // 368: baton.wire.v1.DeliverMessages.messages:type_name -> baton.wire.v1.Message
-	201, // 369: baton.wire.v1.SettleMessages.receipts:type_name -> baton.wire.v1.Receipt
-	194, // 370: baton.wire.v1.CellReport.record:type_name -> baton.wire.v1.CellRecord
-	199, // 371: baton.wire.v1.CellReport.link:type_name -> baton.wire.v1.CellLink
-	225, // 372: baton.wire.v1.ReconcileCell.reports:type_name -> baton.wire.v1.CellReport
-	194, // 373: baton.wire.v1.ReconcileCell.former:type_name -> baton.wire.v1.CellRecord
-	374, // [374:374] is the sub-list for method output_type
-	374, // [374:374] is the sub-list for method input_type
-	374, // [374:374] is the sub-list for extension type_name
-	374, // [374:374] is the sub-list for extension extendee
-	0,   // [0:374] is the sub-list for field type_name
+	16,  // 0: baton.wire.v1.Entry.commands:type_name -> baton.wire.v1.Command
+	22,  // 1: baton.wire.v1.Command.init_cluster:type_name -> baton.wire.v1.InitCluster
+	24,  // 2: baton.wire.v1.Command.register_worker:type_name -> baton.wire.v1.RegisterWorker
+	26,  // 3: baton.wire.v1.Command.fence_worker:type_name -> baton.wire.v1.FenceWorker
+	27,  // 4: baton.wire.v1.Command.set_worker_state:type_name -> baton.wire.v1.SetWorkerState
+	29,  // 5: baton.wire.v1.Command.open:type_name -> baton.wire.v1.OpenSession
+	30,  // 6: baton.wire.v1.Command.attach:type_name -> baton.wire.v1.Attach
+	31,  // 7: baton.wire.v1.Command.detach:type_name -> baton.wire.v1.Detach
+	32,  // 8: baton.wire.v1.Command.claim:type_name -> baton.wire.v1.Claim
+	42,  // 9: baton.wire.v1.Command.write:type_name -> baton.wire.v1.Write
+	71,  // 10: baton.wire.v1.Command.cancel:type_name -> baton.wire.v1.Cancel
+	72,  // 11: baton.wire.v1.Command.ack:type_name -> baton.wire.v1.Ack
+	73,  // 12: baton.wire.v1.Command.close:type_name -> baton.wire.v1.CloseSession
+	96,  // 13: baton.wire.v1.Command.assign:type_name -> baton.wire.v1.Assign
+	98,  // 14: baton.wire.v1.Command.expire:type_name -> baton.wire.v1.Expire
+	99,  // 15: baton.wire.v1.Command.begin:type_name -> baton.wire.v1.BeginMigration
+	101, // 16: baton.wire.v1.Command.pivot:type_name -> baton.wire.v1.CommitPivot
+	103, // 17: baton.wire.v1.Command.abort:type_name -> baton.wire.v1.AbortMigration
+	104, // 18: baton.wire.v1.Command.end:type_name -> baton.wire.v1.EndMigration
+	110, // 19: baton.wire.v1.Command.read_marker:type_name -> baton.wire.v1.ReadMarker
+	111, // 20: baton.wire.v1.Command.locate:type_name -> baton.wire.v1.Locate
+	112, // 21: baton.wire.v1.Command.tick:type_name -> baton.wire.v1.Tick
+	117, // 22: baton.wire.v1.Command.start_job:type_name -> baton.wire.v1.StartJob
+	118, // 23: baton.wire.v1.Command.update_job:type_name -> baton.wire.v1.UpdateJob
+	119, // 24: baton.wire.v1.Command.end_job:type_name -> baton.wire.v1.EndJob
+	120, // 25: baton.wire.v1.Command.rotate_keys:type_name -> baton.wire.v1.RotateKeys
+	23,  // 26: baton.wire.v1.Command.set_lease:type_name -> baton.wire.v1.SetLease
+	28,  // 27: baton.wire.v1.Command.remove_worker:type_name -> baton.wire.v1.RemoveWorker
+	121, // 28: baton.wire.v1.Command.make_join_token:type_name -> baton.wire.v1.MakeJoinToken
+	122, // 29: baton.wire.v1.Command.use_join_token:type_name -> baton.wire.v1.UseJoinToken
+	123, // 30: baton.wire.v1.Command.revoke_join_token:type_name -> baton.wire.v1.RevokeJoinToken
+	151, // 31: baton.wire.v1.Command.set_backup_policy:type_name -> baton.wire.v1.SetBackupPolicy
+	158, // 32: baton.wire.v1.Command.note_archive:type_name -> baton.wire.v1.NoteArchive
+	97,  // 33: baton.wire.v1.Command.inherit:type_name -> baton.wire.v1.Inherit
+	124, // 34: baton.wire.v1.Command.key_write:type_name -> baton.wire.v1.KeyWrite
+	133, // 35: baton.wire.v1.Command.set_limits:type_name -> baton.wire.v1.SetLimits
+	139, // 36: baton.wire.v1.Command.note_act:type_name -> baton.wire.v1.NoteAct
+	171, // 37: baton.wire.v1.Command.raise_level:type_name -> baton.wire.v1.RaiseLevel
+	169, // 38: baton.wire.v1.Command.note_run:type_name -> baton.wire.v1.NoteRun
+	140, // 39: baton.wire.v1.Command.revoke:type_name -> baton.wire.v1.Revoke
+	167, // 40: baton.wire.v1.Command.lift_revocation:type_name -> baton.wire.v1.LiftRevocation
+	168, // 41: baton.wire.v1.Command.replace_secret:type_name -> baton.wire.v1.ReplaceSecret
+	105, // 42: baton.wire.v1.Command.move_idle:type_name -> baton.wire.v1.MoveIdle
+	113, // 43: baton.wire.v1.Command.sync_time:type_name -> baton.wire.v1.SyncTime
+	142, // 44: baton.wire.v1.Command.create_api_token:type_name -> baton.wire.v1.CreateAPIToken
+	166, // 45: baton.wire.v1.Command.revoke_api_token:type_name -> baton.wire.v1.RevokeAPIToken
+	214, // 46: baton.wire.v1.Command.add_cell:type_name -> baton.wire.v1.AddCell
+	215, // 47: baton.wire.v1.Command.set_cell_state:type_name -> baton.wire.v1.SetCellState
+	216, // 48: baton.wire.v1.Command.pause_handoffs:type_name -> baton.wire.v1.PauseHandoffs
+	217, // 49: baton.wire.v1.Command.retire_cell:type_name -> baton.wire.v1.RetireCell
+	218, // 50: baton.wire.v1.Command.remove_cell:type_name -> baton.wire.v1.RemoveCell
+	219, // 51: baton.wire.v1.Command.copy_roster:type_name -> baton.wire.v1.CopyRoster
+	220, // 52: baton.wire.v1.Command.expect_slots:type_name -> baton.wire.v1.ExpectSlots
+	221, // 53: baton.wire.v1.Command.offer_slots:type_name -> baton.wire.v1.OfferSlots
+	222, // 54: baton.wire.v1.Command.import_sessions:type_name -> baton.wire.v1.ImportSessions
+	223, // 55: baton.wire.v1.Command.cede_slots:type_name -> baton.wire.v1.CedeSlots
+	224, // 56: baton.wire.v1.Command.own_slots:type_name -> baton.wire.v1.OwnSlots
+	225, // 57: baton.wire.v1.Command.forget_slots:type_name -> baton.wire.v1.ForgetSlots
+	226, // 58: baton.wire.v1.Command.dispatch_messages:type_name -> baton.wire.v1.DispatchMessages
+	227, // 59: baton.wire.v1.Command.deliver_messages:type_name -> baton.wire.v1.DeliverMessages
+	228, // 60: baton.wire.v1.Command.settle_messages:type_name -> baton.wire.v1.SettleMessages
+	229, // 61: baton.wire.v1.Command.fence_cell:type_name -> baton.wire.v1.FenceCell
+	231, // 62: baton.wire.v1.Command.reconcile_cell:type_name -> baton.wire.v1.ReconcileCell
+	232, // 63: baton.wire.v1.Command.purge_sessions:type_name -> baton.wire.v1.PurgeSessions
+	106, // 64: baton.wire.v1.Command.sleep:type_name -> baton.wire.v1.Sleep
+	211, // 65: baton.wire.v1.Command.export_unowned:type_name -> baton.wire.v1.ExportUnowned
+	210, // 66: baton.wire.v1.Command.copy_items:type_name -> baton.wire.v1.CopyItems
+	107, // 67: baton.wire.v1.Command.report_disk:type_name -> baton.wire.v1.ReportDisk
+	109, // 68: baton.wire.v1.Command.report_apps:type_name -> baton.wire.v1.ReportApps
+	75,  // 69: baton.wire.v1.Command.close_unowned:type_name -> baton.wire.v1.CloseUnowned
+	108, // 70: baton.wire.v1.Command.report_lag:type_name -> baton.wire.v1.ReportLag
+	90,  // 71: baton.wire.v1.Command.begin_restore:type_name -> baton.wire.v1.BeginRestore
+	91,  // 72: baton.wire.v1.Command.stage_restore:type_name -> baton.wire.v1.StageRestore
+	93,  // 73: baton.wire.v1.Command.end_restore:type_name -> baton.wire.v1.EndRestore
+	164, // 74: baton.wire.v1.Command.set_trust:type_name -> baton.wire.v1.SetTrust
+	233, // 75: baton.wire.v1.Command.begin_erasure:type_name -> baton.wire.v1.BeginErasure
+	234, // 76: baton.wire.v1.Command.sweep_erasure:type_name -> baton.wire.v1.SweepErasure
+	74,  // 77: baton.wire.v1.Command.renew_session:type_name -> baton.wire.v1.RenewSession
+	94,  // 78: baton.wire.v1.Command.record_refusal:type_name -> baton.wire.v1.RecordRefusal
+	236, // 79: baton.wire.v1.Command.resolve_dead_letter:type_name -> baton.wire.v1.ResolveDeadLetter
+	76,  // 80: baton.wire.v1.Command.save_login:type_name -> baton.wire.v1.SaveLogin
+	79,  // 81: baton.wire.v1.Command.prolong_login:type_name -> baton.wire.v1.ProlongLogin
+	80,  // 82: baton.wire.v1.Command.end_login:type_name -> baton.wire.v1.EndLogin
+	81,  // 83: baton.wire.v1.Command.end_user_logins:type_name -> baton.wire.v1.EndUserLogins
+	89,  // 84: baton.wire.v1.Command.record_ended_logins:type_name -> baton.wire.v1.RecordEndedLogins
+	82,  // 85: baton.wire.v1.Command.end_site_logins:type_name -> baton.wire.v1.EndSiteLogins
+	83,  // 86: baton.wire.v1.Command.reset_site:type_name -> baton.wire.v1.ResetSite
+	84,  // 87: baton.wire.v1.Command.check_import:type_name -> baton.wire.v1.CheckImport
+	86,  // 88: baton.wire.v1.Command.mark_site:type_name -> baton.wire.v1.MarkSite
+	87,  // 89: baton.wire.v1.Command.confirm_logins:type_name -> baton.wire.v1.ConfirmLogins
+	238, // 90: baton.wire.v1.Result.code:type_name -> baton.wire.v1.Code
+	40,  // 91: baton.wire.v1.Result.reply:type_name -> baton.wire.v1.Reply
+	185, // 92: baton.wire.v1.Result.row:type_name -> baton.wire.v1.SessionRow
+	186, // 93: baton.wire.v1.Result.migration:type_name -> baton.wire.v1.Migration
+	17,  // 94: baton.wire.v1.Result.batch:type_name -> baton.wire.v1.Result
+	18,  // 95: baton.wire.v1.Result.location:type_name -> baton.wire.v1.Location
+	187, // 96: baton.wire.v1.Result.job:type_name -> baton.wire.v1.Job
+	127, // 97: baton.wire.v1.Result.keys:type_name -> baton.wire.v1.KeyAnswer
+	206, // 98: baton.wire.v1.Result.receipts:type_name -> baton.wire.v1.Receipt
+	85,  // 99: baton.wire.v1.Result.site:type_name -> baton.wire.v1.SiteState
+	20,  // 100: baton.wire.v1.Location.owner:type_name -> baton.wire.v1.Owner
+	21,  // 101: baton.wire.v1.Location.endpoint:type_name -> baton.wire.v1.Endpoint
+	238, // 102: baton.wire.v1.Location.gone:type_name -> baton.wire.v1.Code
+	19,  // 103: baton.wire.v1.Location.expulsions:type_name -> baton.wire.v1.Expulsions
+	213, // 104: baton.wire.v1.InitCluster.cell:type_name -> baton.wire.v1.NewCell
+	21,  // 105: baton.wire.v1.RegisterWorker.endpoint:type_name -> baton.wire.v1.Endpoint
+	25,  // 106: baton.wire.v1.RegisterWorker.place:type_name -> baton.wire.v1.Place
+	0,   // 107: baton.wire.v1.SetWorkerState.state:type_name -> baton.wire.v1.WorkerState
+	20,  // 108: baton.wire.v1.OpenSession.owner:type_name -> baton.wire.v1.Owner
+	95,  // 109: baton.wire.v1.OpenSession.keys:type_name -> baton.wire.v1.OpenKeys
+	20,  // 110: baton.wire.v1.Attach.owner:type_name -> baton.wire.v1.Owner
+	239, // 111: baton.wire.v1.Attach.login:type_name -> baton.wire.v1.Login
+	20,  // 112: baton.wire.v1.Detach.owner:type_name -> baton.wire.v1.Owner
+	20,  // 113: baton.wire.v1.Claim.owner:type_name -> baton.wire.v1.Owner
+	36,  // 114: baton.wire.v1.CollectionChange.items:type_name -> baton.wire.v1.ItemChange
+	37,  // 115: baton.wire.v1.ItemChange.replaced:type_name -> baton.wire.v1.Replaced
+	60,  // 116: baton.wire.v1.Read.attempt:type_name -> baton.wire.v1.AttemptRef
+	33,  // 117: baton.wire.v1.Page.items:type_name -> baton.wire.v1.Change
+	34,  // 118: baton.wire.v1.Page.collections:type_name -> baton.wire.v1.Collection
+	238, // 119: baton.wire.v1.Reply.code:type_name -> baton.wire.v1.Code
+	20,  // 120: baton.wire.v1.Write.owner:type_name -> baton.wire.v1.Owner
+	47,  // 121: baton.wire.v1.Write.client:type_name -> baton.wire.v1.ClientOrigin
+	48,  // 122: baton.wire.v1.Write.node:type_name -> baton.wire.v1.NodeOrigin
+	49,  // 123: baton.wire.v1.Write.timer:type_name -> baton.wire.v1.TimerOrigin
+	50,  // 124: baton.wire.v1.Write.delivery:type_name -> baton.wire.v1.Delivery
+	51,  // 125: baton.wire.v1.Write.hook:type_name -> baton.wire.v1.HookOrigin
+	43,  // 126: baton.wire.v1.Write.unowned:type_name -> baton.wire.v1.UnownedOrigin
+	40,  // 127: baton.wire.v1.Write.reply:type_name -> baton.wire.v1.Reply
+	33,  // 128: baton.wire.v1.Write.changes:type_name -> baton.wire.v1.Change
+	58,  // 129: baton.wire.v1.Write.timers:type_name -> baton.wire.v1.TimerChange
+	52,  // 130: baton.wire.v1.Write.sends:type_name -> baton.wire.v1.Message
+	55,  // 131: baton.wire.v1.Write.members:type_name -> baton.wire.v1.MemberChange
+	35,  // 132: baton.wire.v1.Write.collections:type_name -> baton.wire.v1.CollectionChange
+	46,  // 133: baton.wire.v1.Write.listing:type_name -> baton.wire.v1.Listing
+	45,  // 134: baton.wire.v1.Write.attributes:type_name -> baton.wire.v1.SessionAttributes
+	41,  // 135: baton.wire.v1.UnownedOrigin.record:type_name -> baton.wire.v1.KeyedCall
+	44,  // 136: baton.wire.v1.UnownedOrigin.open:type_name -> baton.wire.v1.UnownedOpen
+	20,  // 137: baton.wire.v1.NodeOrigin.caller:type_name -> baton.wire.v1.Owner
+	41,  // 138: baton.wire.v1.NodeOrigin.record:type_name -> baton.wire.v1.KeyedCall
+	60,  // 139: baton.wire.v1.NodeOrigin.report:type_name -> baton.wire.v1.AttemptRef
+	56,  // 140: baton.wire.v1.TimerOrigin.id:type_name -> baton.wire.v1.TimerID
+	238, // 141: baton.wire.v1.Delivery.failure:type_name -> baton.wire.v1.Code
+	238, // 142: baton.wire.v1.Message.failure:type_name -> baton.wire.v1.Code
+	53,  // 143: baton.wire.v1.Message.open:type_name -> baton.wire.v1.MessageOpen
+	54,  // 144: baton.wire.v1.MemberChange.member:type_name -> baton.wire.v1.Member
+	1,   // 145: baton.wire.v1.TimerID.kind:type_name -> baton.wire.v1.TimerKind
+	56,  // 146: baton.wire.v1.Timer.id:type_name -> baton.wire.v1.TimerID
+	61,  // 147: baton.wire.v1.Timer.state:type_name -> baton.wire.v1.TimerState
+	59,  // 148: baton.wire.v1.Timer.attempt:type_name -> baton.wire.v1.Attempt
+	56,  // 149: baton.wire.v1.TimerChange.id:type_name -> baton.wire.v1.TimerID
+	61,  // 150: baton.wire.v1.TimerChange.state:type_name -> baton.wire.v1.TimerState
+	59,  // 151: baton.wire.v1.TimerChange.attempt:type_name -> baton.wire.v1.Attempt
+	20,  // 152: baton.wire.v1.Attempt.runner:type_name -> baton.wire.v1.Owner
+	56,  // 153: baton.wire.v1.AttemptRef.task:type_name -> baton.wire.v1.TimerID
+	40,  // 154: baton.wire.v1.TimerState.failure:type_name -> baton.wire.v1.Reply
+	64,  // 155: baton.wire.v1.TimerState.kept:type_name -> baton.wire.v1.FailedWork
+	62,  // 156: baton.wire.v1.TimerState.stream:type_name -> baton.wire.v1.StreamRecord
+	40,  // 157: baton.wire.v1.TimerState.result:type_name -> baton.wire.v1.Reply
+	63,  // 158: baton.wire.v1.TimerState.losses:type_name -> baton.wire.v1.TaskLosses
+	240, // 159: baton.wire.v1.StreamRecord.end:type_name -> baton.wire.v1.StreamEnd
+	40,  // 160: baton.wire.v1.FailedWork.error:type_name -> baton.wire.v1.Reply
+	56,  // 161: baton.wire.v1.ResolveFailure.timer:type_name -> baton.wire.v1.TimerID
+	14,  // 162: baton.wire.v1.ResolveFailure.step:type_name -> baton.wire.v1.ResolveFailure.Step
+	60,  // 163: baton.wire.v1.TaskReport.attempt:type_name -> baton.wire.v1.AttemptRef
+	40,  // 164: baton.wire.v1.TaskReport.result:type_name -> baton.wire.v1.Reply
+	63,  // 165: baton.wire.v1.TaskReport.losses:type_name -> baton.wire.v1.TaskLosses
+	68,  // 166: baton.wire.v1.TaskReport.stream_sends:type_name -> baton.wire.v1.StreamSend
+	67,  // 167: baton.wire.v1.TaskReport.steps:type_name -> baton.wire.v1.StepReport
+	33,  // 168: baton.wire.v1.StepReport.outcomes:type_name -> baton.wire.v1.Change
+	64,  // 169: baton.wire.v1.StepReport.hold:type_name -> baton.wire.v1.FailedWork
+	60,  // 170: baton.wire.v1.TaskCall.attempt:type_name -> baton.wire.v1.AttemptRef
+	66,  // 171: baton.wire.v1.TaskCall.step:type_name -> baton.wire.v1.TaskReport
+	20,  // 172: baton.wire.v1.Cancel.owner:type_name -> baton.wire.v1.Owner
+	20,  // 173: baton.wire.v1.Ack.owner:type_name -> baton.wire.v1.Owner
+	20,  // 174: baton.wire.v1.CloseSession.owner:type_name -> baton.wire.v1.Owner
+	41,  // 175: baton.wire.v1.CloseSession.key:type_name -> baton.wire.v1.KeyedCall
+	41,  // 176: baton.wire.v1.CloseUnowned.key:type_name -> baton.wire.v1.KeyedCall
+	41,  // 177: baton.wire.v1.SaveLogin.record:type_name -> baton.wire.v1.KeyedCall
+	78,  // 178: baton.wire.v1.SaveLogin.value:type_name -> baton.wire.v1.LoginValue
+	33,  // 179: baton.wire.v1.SaveLogin.fields:type_name -> baton.wire.v1.Change
+	77,  // 180: baton.wire.v1.SaveLogin.imported:type_name -> baton.wire.v1.ImportedLogin
+	41,  // 181: baton.wire.v1.EndLogin.record:type_name -> baton.wire.v1.KeyedCall
+	2,   // 182: baton.wire.v1.MarkSite.mark:type_name -> baton.wire.v1.SiteMark
+	88,  // 183: baton.wire.v1.ConfirmLogins.logins:type_name -> baton.wire.v1.ConfirmedLogin
+	41,  // 184: baton.wire.v1.RecordEndedLogins.record:type_name -> baton.wire.v1.KeyedCall
+	92,  // 185: baton.wire.v1.StageRestore.page:type_name -> baton.wire.v1.RestorePage
+	33,  // 186: baton.wire.v1.RestorePage.keys:type_name -> baton.wire.v1.Change
+	58,  // 187: baton.wire.v1.RestorePage.timers:type_name -> baton.wire.v1.TimerChange
+	35,  // 188: baton.wire.v1.RestorePage.collection:type_name -> baton.wire.v1.CollectionChange
+	46,  // 189: baton.wire.v1.RestorePage.listing:type_name -> baton.wire.v1.Listing
+	190, // 190: baton.wire.v1.EndRestore.revocations:type_name -> baton.wire.v1.Revocation
+	41,  // 191: baton.wire.v1.RecordRefusal.key:type_name -> baton.wire.v1.KeyedCall
+	238, // 192: baton.wire.v1.RecordRefusal.code:type_name -> baton.wire.v1.Code
+	41,  // 193: baton.wire.v1.OpenKeys.own:type_name -> baton.wire.v1.KeyedCall
+	41,  // 194: baton.wire.v1.OpenKeys.call:type_name -> baton.wire.v1.KeyedCall
+	20,  // 195: baton.wire.v1.Assign.owner:type_name -> baton.wire.v1.Owner
+	116, // 196: baton.wire.v1.Inherit.sessions:type_name -> baton.wire.v1.PlannedMove
+	20,  // 197: baton.wire.v1.Inherit.new_owners:type_name -> baton.wire.v1.Owner
+	20,  // 198: baton.wire.v1.BeginMigration.source:type_name -> baton.wire.v1.Owner
+	20,  // 199: baton.wire.v1.BeginMigration.target:type_name -> baton.wire.v1.Owner
+	3,   // 200: baton.wire.v1.BeginMigration.reason:type_name -> baton.wire.v1.Reason
+	100, // 201: baton.wire.v1.BeginMigration.metadata:type_name -> baton.wire.v1.Label
+	102, // 202: baton.wire.v1.CommitPivot.batch:type_name -> baton.wire.v1.BatchedPivot
+	20,  // 203: baton.wire.v1.MoveIdle.source:type_name -> baton.wire.v1.Owner
+	116, // 204: baton.wire.v1.MoveIdle.moves:type_name -> baton.wire.v1.PlannedMove
+	20,  // 205: baton.wire.v1.MoveIdle.targets:type_name -> baton.wire.v1.Owner
+	20,  // 206: baton.wire.v1.Sleep.owner:type_name -> baton.wire.v1.Owner
+	20,  // 207: baton.wire.v1.ReportDisk.owner:type_name -> baton.wire.v1.Owner
+	20,  // 208: baton.wire.v1.ReportLag.owner:type_name -> baton.wire.v1.Owner
+	20,  // 209: baton.wire.v1.ReportApps.owner:type_name -> baton.wire.v1.Owner
+	20,  // 210: baton.wire.v1.ReadMarker.owner:type_name -> baton.wire.v1.Owner
+	5,   // 211: baton.wire.v1.SyncTime.decision:type_name -> baton.wire.v1.JumpDecision
+	4,   // 212: baton.wire.v1.SyncTime.wait:type_name -> baton.wire.v1.JumpWait
+	114, // 213: baton.wire.v1.SyncTime.clocks:type_name -> baton.wire.v1.VoterClock
+	6,   // 214: baton.wire.v1.StartJob.kind:type_name -> baton.wire.v1.JobKind
+	116, // 215: baton.wire.v1.StartJob.plan:type_name -> baton.wire.v1.PlannedMove
+	20,  // 216: baton.wire.v1.StartJob.targets:type_name -> baton.wire.v1.Owner
+	115, // 217: baton.wire.v1.StartJob.pace:type_name -> baton.wire.v1.Pace
+	8,   // 218: baton.wire.v1.StartJob.placement:type_name -> baton.wire.v1.Placement
+	7,   // 219: baton.wire.v1.UpdateJob.state:type_name -> baton.wire.v1.JobState
+	115, // 220: baton.wire.v1.UpdateJob.pace:type_name -> baton.wire.v1.Pace
+	7,   // 221: baton.wire.v1.EndJob.state:type_name -> baton.wire.v1.JobState
+	238, // 222: baton.wire.v1.EndJob.code:type_name -> baton.wire.v1.Code
+	143, // 223: baton.wire.v1.MakeJoinToken.maker:type_name -> baton.wire.v1.Maker
+	125, // 224: baton.wire.v1.KeyWrite.ops:type_name -> baton.wire.v1.KeyOp
+	10,  // 225: baton.wire.v1.KeyOp.kind:type_name -> baton.wire.v1.KeyOpKind
+	238, // 226: baton.wire.v1.KeyReply.code:type_name -> baton.wire.v1.Code
+	126, // 227: baton.wire.v1.KeyReply.items:type_name -> baton.wire.v1.KeyReply
+	126, // 228: baton.wire.v1.KeyAnswer.replies:type_name -> baton.wire.v1.KeyReply
+	130, // 229: baton.wire.v1.KeyHistory.removals:type_name -> baton.wire.v1.KeyRemoval
+	132, // 230: baton.wire.v1.KeyWriter.answers:type_name -> baton.wire.v1.KeyAnswered
+	127, // 231: baton.wire.v1.KeyAnswered.answer:type_name -> baton.wire.v1.KeyAnswer
+	137, // 232: baton.wire.v1.SetLimits.identity_quota:type_name -> baton.wire.v1.Quota
+	137, // 233: baton.wire.v1.SetLimits.address_quota:type_name -> baton.wire.v1.Quota
+	138, // 234: baton.wire.v1.SetLimits.key_quota:type_name -> baton.wire.v1.KeyQuota
+	136, // 235: baton.wire.v1.SetLimits.tuning:type_name -> baton.wire.v1.Tuning
+	134, // 236: baton.wire.v1.SetLimits.access:type_name -> baton.wire.v1.AccessRules
+	143, // 237: baton.wire.v1.SetLimits.maker:type_name -> baton.wire.v1.Maker
+	135, // 238: baton.wire.v1.AccessRules.rules:type_name -> baton.wire.v1.AccessRule
+	11,  // 239: baton.wire.v1.APIToken.role:type_name -> baton.wire.v1.TokenRole
+	241, // 240: baton.wire.v1.APIToken.permission:type_name -> baton.wire.v1.Permission
+	137, // 241: baton.wire.v1.APIToken.quota:type_name -> baton.wire.v1.Quota
+	141, // 242: baton.wire.v1.CreateAPIToken.token:type_name -> baton.wire.v1.APIToken
+	143, // 243: baton.wire.v1.CreateAPIToken.maker:type_name -> baton.wire.v1.Maker
+	145, // 244: baton.wire.v1.Trust.credentials:type_name -> baton.wire.v1.Credential
+	146, // 245: baton.wire.v1.Trust.succession:type_name -> baton.wire.v1.Succession
+	147, // 246: baton.wire.v1.Succession.sealed:type_name -> baton.wire.v1.SealedKeys
+	149, // 247: baton.wire.v1.BackupPolicy.makers:type_name -> baton.wire.v1.BackupMakers
+	150, // 248: baton.wire.v1.BackupPolicy.pause:type_name -> baton.wire.v1.BackupPause
+	148, // 249: baton.wire.v1.SetBackupPolicy.policy:type_name -> baton.wire.v1.BackupPolicy
+	143, // 250: baton.wire.v1.SetBackupPolicy.maker:type_name -> baton.wire.v1.Maker
+	153, // 251: baton.wire.v1.ArchiveProgress.manifest:type_name -> baton.wire.v1.ArchiveManifest
+	159, // 252: baton.wire.v1.ArchiveProgress.foreign:type_name -> baton.wire.v1.ArchivedFile
+	159, // 253: baton.wire.v1.ArchiveManifest.bases:type_name -> baton.wire.v1.ArchivedFile
+	159, // 254: baton.wire.v1.ArchiveManifest.runs:type_name -> baton.wire.v1.ArchivedFile
+	154, // 255: baton.wire.v1.ArchiveManifest.losses:type_name -> baton.wire.v1.ArchiveSpan
+	155, // 256: baton.wire.v1.ArchiveManifest.clock:type_name -> baton.wire.v1.ArchiveClock
+	156, // 257: baton.wire.v1.ArchiveClock.doubts:type_name -> baton.wire.v1.TimeDoubt
+	156, // 258: baton.wire.v1.ArchiveClock.open:type_name -> baton.wire.v1.TimeDoubt
+	154, // 259: baton.wire.v1.ArchiveInspection.losses:type_name -> baton.wire.v1.ArchiveSpan
+	159, // 260: baton.wire.v1.NoteArchive.segment:type_name -> baton.wire.v1.ArchivedFile
+	159, // 261: baton.wire.v1.NoteArchive.base:type_name -> baton.wire.v1.ArchivedFile
+	153, // 262: baton.wire.v1.NoteArchive.manifest:type_name -> baton.wire.v1.ArchiveManifest
+	157, // 263: baton.wire.v1.NoteArchive.inspection:type_name -> baton.wire.v1.ArchiveInspection
+	159, // 264: baton.wire.v1.NoteArchive.foreign:type_name -> baton.wire.v1.ArchivedFile
+	161, // 265: baton.wire.v1.SegmentRecord.begin:type_name -> baton.wire.v1.SegmentBegin
+	162, // 266: baton.wire.v1.SegmentRecord.entry:type_name -> baton.wire.v1.SegmentEntry
+	163, // 267: baton.wire.v1.SegmentRecord.end:type_name -> baton.wire.v1.SegmentEnd
+	144, // 268: baton.wire.v1.SetTrust.trust:type_name -> baton.wire.v1.Trust
+	165, // 269: baton.wire.v1.SetTrust.lock_out:type_name -> baton.wire.v1.LockOut
+	120, // 270: baton.wire.v1.LockOut.keys:type_name -> baton.wire.v1.RotateKeys
+	134, // 271: baton.wire.v1.LockOut.access:type_name -> baton.wire.v1.AccessRules
+	20,  // 272: baton.wire.v1.NoteRun.owner:type_name -> baton.wire.v1.Owner
+	237, // 273: baton.wire.v1.Suspects.runs:type_name -> baton.wire.v1.Suspects.Run
+	20,  // 274: baton.wire.v1.ClusterRow.low_disks:type_name -> baton.wire.v1.Owner
+	178, // 275: baton.wire.v1.ClusterRow.keys:type_name -> baton.wire.v1.KeyGeneration
+	175, // 276: baton.wire.v1.ClusterRow.acts:type_name -> baton.wire.v1.OperatorAct
+	137, // 277: baton.wire.v1.ClusterRow.identity_quota:type_name -> baton.wire.v1.Quota
+	137, // 278: baton.wire.v1.ClusterRow.address_quota:type_name -> baton.wire.v1.Quota
+	173, // 279: baton.wire.v1.ClusterRow.wall_clock:type_name -> baton.wire.v1.WallClock
+	136, // 280: baton.wire.v1.ClusterRow.tuning:type_name -> baton.wire.v1.Tuning
+	134, // 281: baton.wire.v1.ClusterRow.access:type_name -> baton.wire.v1.AccessRules
+	174, // 282: baton.wire.v1.WallClock.jumps:type_name -> baton.wire.v1.TimeJump
+	4,   // 283: baton.wire.v1.WallClock.wait:type_name -> baton.wire.v1.JumpWait
+	114, // 284: baton.wire.v1.WallClock.clocks:type_name -> baton.wire.v1.VoterClock
+	177, // 285: baton.wire.v1.JoinToken.uses:type_name -> baton.wire.v1.JoinTokenUse
+	21,  // 286: baton.wire.v1.WorkerRow.endpoint:type_name -> baton.wire.v1.Endpoint
+	0,   // 287: baton.wire.v1.WorkerRow.state:type_name -> baton.wire.v1.WorkerState
+	25,  // 288: baton.wire.v1.WorkerRow.place:type_name -> baton.wire.v1.Place
+	40,  // 289: baton.wire.v1.CachedReply.reply:type_name -> baton.wire.v1.Reply
+	181, // 290: baton.wire.v1.ClientWindow.replies:type_name -> baton.wire.v1.CachedReply
+	20,  // 291: baton.wire.v1.OwnerChange.owner:type_name -> baton.wire.v1.Owner
+	20,  // 292: baton.wire.v1.SessionRow.owner:type_name -> baton.wire.v1.Owner
+	180, // 293: baton.wire.v1.SessionRow.attachments:type_name -> baton.wire.v1.Attachment
+	33,  // 294: baton.wire.v1.SessionRow.state:type_name -> baton.wire.v1.Change
+	182, // 295: baton.wire.v1.SessionRow.clients:type_name -> baton.wire.v1.ClientWindow
+	183, // 296: baton.wire.v1.SessionRow.outbox:type_name -> baton.wire.v1.Push
+	184, // 297: baton.wire.v1.SessionRow.history:type_name -> baton.wire.v1.OwnerChange
+	57,  // 298: baton.wire.v1.SessionRow.timers:type_name -> baton.wire.v1.Timer
+	54,  // 299: baton.wire.v1.SessionRow.members:type_name -> baton.wire.v1.Member
+	19,  // 300: baton.wire.v1.SessionRow.expulsions:type_name -> baton.wire.v1.Expulsions
+	46,  // 301: baton.wire.v1.SessionRow.listing:type_name -> baton.wire.v1.Listing
+	34,  // 302: baton.wire.v1.SessionRow.collections:type_name -> baton.wire.v1.Collection
+	20,  // 303: baton.wire.v1.Migration.source:type_name -> baton.wire.v1.Owner
+	20,  // 304: baton.wire.v1.Migration.target:type_name -> baton.wire.v1.Owner
+	12,  // 305: baton.wire.v1.Migration.phase:type_name -> baton.wire.v1.Phase
+	3,   // 306: baton.wire.v1.Migration.reason:type_name -> baton.wire.v1.Reason
+	100, // 307: baton.wire.v1.Migration.metadata:type_name -> baton.wire.v1.Label
+	6,   // 308: baton.wire.v1.Job.kind:type_name -> baton.wire.v1.JobKind
+	7,   // 309: baton.wire.v1.Job.state:type_name -> baton.wire.v1.JobState
+	115, // 310: baton.wire.v1.Job.pace:type_name -> baton.wire.v1.Pace
+	8,   // 311: baton.wire.v1.Job.placement:type_name -> baton.wire.v1.Placement
+	238, // 312: baton.wire.v1.Job.code:type_name -> baton.wire.v1.Code
+	188, // 313: baton.wire.v1.Job.pauses:type_name -> baton.wire.v1.PauseBucket
+	116, // 314: baton.wire.v1.Job.plan:type_name -> baton.wire.v1.PlannedMove
+	20,  // 315: baton.wire.v1.Job.targets:type_name -> baton.wire.v1.Owner
+	238, // 316: baton.wire.v1.Closed.why:type_name -> baton.wire.v1.Code
+	193, // 317: baton.wire.v1.SnapshotRecord.begin:type_name -> baton.wire.v1.SnapshotBegin
+	191, // 318: baton.wire.v1.SnapshotRecord.row:type_name -> baton.wire.v1.Row
+	138, // 319: baton.wire.v1.SnapshotRecord.key_quota:type_name -> baton.wire.v1.KeyQuota
+	131, // 320: baton.wire.v1.SnapshotRecord.key_writer:type_name -> baton.wire.v1.KeyWriter
+	129, // 321: baton.wire.v1.SnapshotRecord.key_history:type_name -> baton.wire.v1.KeyHistory
+	128, // 322: baton.wire.v1.SnapshotRecord.key:type_name -> baton.wire.v1.KeyRow
+	194, // 323: baton.wire.v1.SnapshotRecord.end:type_name -> baton.wire.v1.SnapshotEnd
+	13,  // 324: baton.wire.v1.CellMember.state:type_name -> baton.wire.v1.CellState
+	197, // 325: baton.wire.v1.CellList.members:type_name -> baton.wire.v1.CellMember
+	195, // 326: baton.wire.v1.CellRecord.slots:type_name -> baton.wire.v1.SlotRange
+	196, // 327: baton.wire.v1.CellRecord.outgoing:type_name -> baton.wire.v1.Handoff
+	196, // 328: baton.wire.v1.CellRecord.incoming:type_name -> baton.wire.v1.Handoff
+	198, // 329: baton.wire.v1.CellRecord.cells:type_name -> baton.wire.v1.CellList
+	195, // 330: baton.wire.v1.CellRecord.given:type_name -> baton.wire.v1.SlotRange
+	204, // 331: baton.wire.v1.CellRecord.received:type_name -> baton.wire.v1.CellLink
+	179, // 332: baton.wire.v1.CellRecord.workers:type_name -> baton.wire.v1.WorkerRow
+	200, // 333: baton.wire.v1.CellRecord.settings:type_name -> baton.wire.v1.Settings
+	178, // 334: baton.wire.v1.Settings.keys:type_name -> baton.wire.v1.KeyGeneration
+	141, // 335: baton.wire.v1.Settings.api_tokens:type_name -> baton.wire.v1.APIToken
+	144, // 336: baton.wire.v1.Settings.trust:type_name -> baton.wire.v1.Trust
+	137, // 337: baton.wire.v1.Settings.identity_quota:type_name -> baton.wire.v1.Quota
+	137, // 338: baton.wire.v1.Settings.address_quota:type_name -> baton.wire.v1.Quota
+	138, // 339: baton.wire.v1.Settings.key_quotas:type_name -> baton.wire.v1.KeyQuota
+	136, // 340: baton.wire.v1.Settings.tuning:type_name -> baton.wire.v1.Tuning
+	134, // 341: baton.wire.v1.Settings.access:type_name -> baton.wire.v1.AccessRules
+	148, // 342: baton.wire.v1.Settings.backup_policy:type_name -> baton.wire.v1.BackupPolicy
+	190, // 343: baton.wire.v1.RevocationRange.revocations:type_name -> baton.wire.v1.Revocation
+	199, // 344: baton.wire.v1.CellRow.record:type_name -> baton.wire.v1.CellRecord
+	224, // 345: baton.wire.v1.CellRow.ceded:type_name -> baton.wire.v1.OwnSlots
+	203, // 346: baton.wire.v1.CellRow.recovery:type_name -> baton.wire.v1.CellRecovery
+	205, // 347: baton.wire.v1.CellLink.batch:type_name -> baton.wire.v1.MessageRef
+	206, // 348: baton.wire.v1.CellLink.receipts:type_name -> baton.wire.v1.Receipt
+	238, // 349: baton.wire.v1.Receipt.code:type_name -> baton.wire.v1.Code
+	52,  // 350: baton.wire.v1.Parcel.inbox:type_name -> baton.wire.v1.Message
+	52,  // 351: baton.wire.v1.Parcel.outgoing:type_name -> baton.wire.v1.Message
+	190, // 352: baton.wire.v1.Parcel.revocations:type_name -> baton.wire.v1.Revocation
+	20,  // 353: baton.wire.v1.Parcel.target:type_name -> baton.wire.v1.Owner
+	191, // 354: baton.wire.v1.ParcelPage.rows:type_name -> baton.wire.v1.Row
+	191, // 355: baton.wire.v1.ItemPiece.rows:type_name -> baton.wire.v1.Row
+	196, // 356: baton.wire.v1.CopyItems.handoff:type_name -> baton.wire.v1.Handoff
+	196, // 357: baton.wire.v1.ExportUnowned.handoff:type_name -> baton.wire.v1.Handoff
+	13,  // 358: baton.wire.v1.SetCellState.state:type_name -> baton.wire.v1.CellState
+	199, // 359: baton.wire.v1.CopyRoster.records:type_name -> baton.wire.v1.CellRecord
+	201, // 360: baton.wire.v1.CopyRoster.revocations:type_name -> baton.wire.v1.RevocationRange
+	196, // 361: baton.wire.v1.ExpectSlots.handoff:type_name -> baton.wire.v1.Handoff
+	196, // 362: baton.wire.v1.OfferSlots.handoff:type_name -> baton.wire.v1.Handoff
+	196, // 363: baton.wire.v1.ImportSessions.handoff:type_name -> baton.wire.v1.Handoff
+	212, // 364: baton.wire.v1.ImportSessions.roster:type_name -> baton.wire.v1.CellVersion
+	207, // 365: baton.wire.v1.ImportSessions.parcels:type_name -> baton.wire.v1.Parcel
+	208, // 366: baton.wire.v1.ImportSessions.pages:type_name -> baton.wire.v1.ParcelPage
+	191, // 367: baton.wire.v1.ImportSessions.rows:type_name -> baton.wire.v1.Row
+	190, // 368: baton.wire.v1.ImportSessions.revocations:type_name -> baton.wire.v1.Revocation
+	209, // 369: baton.wire.v1.ImportSessions.pieces:type_name -> baton.wire.v1.ItemPiece
+	196, // 370: baton.wire.v1.CedeSlots.handoff:type_name -> baton.wire.v1.Handoff
+	196, // 371: baton.wire.v1.OwnSlots.handoff:type_name -> baton.wire.v1.Handoff
+	196, // 372: baton.wire.v1.ForgetSlots.handoff:type_name -> baton.wire.v1.Handoff
+	52,  // 373: baton.wire.v1.DeliverMessages.messages:type_name -> baton.wire.v1.Message
+	206, // 374: baton.wire.v1.SettleMessages.receipts:type_name -> baton.wire.v1.Receipt
+	199, // 375: baton.wire.v1.CellReport.record:type_name -> baton.wire.v1.CellRecord
+	204, // 376: baton.wire.v1.CellReport.link:type_name -> baton.wire.v1.CellLink
+	230, // 377: baton.wire.v1.ReconcileCell.reports:type_name -> baton.wire.v1.CellReport
+	199, // 378: baton.wire.v1.ReconcileCell.former:type_name -> baton.wire.v1.CellRecord
+	379, // [379:379] is the sub-list for method output_type
+	379, // [379:379] is the sub-list for method input_type
+	379, // [379:379] is the sub-list for extension type_name
+	379, // [379:379] is the sub-list for extension extendee
+	0,   // [0:379] is the sub-list for field type_name
 }
 
 func init() { file_wire_log_proto_init() }
@@ -22191,6 +22576,8 @@ func file_wire_log_proto_init() {
 		(*Command_EndSiteLogins)(nil),
 		(*Command_ResetSite)(nil),
 		(*Command_CheckImport)(nil),
+		(*Command_MarkSite)(nil),
+		(*Command_ConfirmLogins)(nil),
 	}
 	file_wire_log_proto_msgTypes[27].OneofWrappers = []any{
 		(*Write_Client)(nil),
@@ -22200,8 +22587,8 @@ func file_wire_log_proto_init() {
 		(*Write_Hook)(nil),
 		(*Write_Unowned)(nil),
 	}
-	file_wire_log_proto_msgTypes[117].OneofWrappers = []any{}
-	file_wire_log_proto_msgTypes[139].OneofWrappers = []any{
+	file_wire_log_proto_msgTypes[121].OneofWrappers = []any{}
+	file_wire_log_proto_msgTypes[143].OneofWrappers = []any{
 		(*NoteArchive_Segment)(nil),
 		(*NoteArchive_Base)(nil),
 		(*NoteArchive_GapUntil)(nil),
@@ -22213,12 +22600,12 @@ func file_wire_log_proto_init() {
 		(*NoteArchive_Foreign)(nil),
 		(*NoteArchive_Resume)(nil),
 	}
-	file_wire_log_proto_msgTypes[141].OneofWrappers = []any{
+	file_wire_log_proto_msgTypes[145].OneofWrappers = []any{
 		(*SegmentRecord_Begin)(nil),
 		(*SegmentRecord_Entry)(nil),
 		(*SegmentRecord_End)(nil),
 	}
-	file_wire_log_proto_msgTypes[173].OneofWrappers = []any{
+	file_wire_log_proto_msgTypes[177].OneofWrappers = []any{
 		(*SnapshotRecord_Begin)(nil),
 		(*SnapshotRecord_Row)(nil),
 		(*SnapshotRecord_KeyQuota)(nil),
@@ -22232,8 +22619,8 @@ func file_wire_log_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_wire_log_proto_rawDesc), len(file_wire_log_proto_rawDesc)),
-			NumEnums:      14,
-			NumMessages:   219,
+			NumEnums:      15,
+			NumMessages:   223,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

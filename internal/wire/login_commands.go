@@ -15,6 +15,10 @@ const (
 	LoginFieldNameBytesMax = 1000
 	// EndedLoginsMax bounds the logins in one EndUserLogins or EndSiteLogins (S6).
 	EndedLoginsMax = 256
+	// ImportedLoginsMax bounds the logins in one ConfirmLogins (S6), and in one request of an import.
+	ImportedLoginsMax = 256
+	// ImportTagBytesMax bounds ImportedLogin.Tag. SessionBytesFixed pays for it.
+	ImportTagBytesMax = 32
 )
 
 // The outcomes of an operation on a login, apart from OK.
@@ -24,6 +28,10 @@ const (
 	// LoginEnded means that the login has ended, or that its user is logged out.
 	LoginEnded = Code_SESSION_CLOSED
 )
+
+// SiteClosed refuses an operation on a login while the site's former store is in charge. Back ends get CONDITION_FAILED, which
+// between nodes would be the outcome LoginRefused.
+const SiteClosed = Code_MIGRATION_ACTIVE
 
 // CheckLoginUser returns BAD_REQUEST unless a login may have that user. The user of an anonymous login is empty.
 func CheckLoginUser(user string) error {
@@ -51,6 +59,8 @@ func (c *SaveLogin) Check() error {
 	switch {
 	case !isVerifier(c.GetVerifier()), !isVerifier(c.GetNewVerifier()), len(c.GetToken()) > AppCodeBytesMax:
 		return Errorf(Code_BAD_REQUEST, "the save is malformed")
+	case len(c.GetImported().GetTag()) > ImportTagBytesMax:
+		return Errorf(Code_BAD_REQUEST, "the tag of an imported login has at most %d bytes", ImportTagBytesMax)
 	case c.Creates() && (len(c.GetNewVerifier()) == 0 || c.GetLoadedUser() != ""):
 		return Errorf(Code_BAD_REQUEST, "a save without cookie creates a login: give it a new_cookie, and no loaded_user")
 	case c.ReplacesFields() && c.GetValue() == nil && !c.GetNoRoom():
@@ -72,6 +82,16 @@ func (c *SaveLogin) Check() error {
 // Check returns BAD_REQUEST if the timeouts are out of range.
 func (c *ProlongLogin) Check() error {
 	return AttributesOf(&LoginValue{TtlUs: cmp.Or(c.GetTtlUs(), TTLNeverUS), DeadlineUs: c.GetDeadlineUs()}).Check()
+}
+
+// IsValid reports whether the verifier has the right size, and the timeouts are in range.
+func (l *ConfirmedLogin) IsValid() bool {
+	return len(l.GetVerifier()) == sha256.Size && Attributes{TTLUS: l.GetTtlUs(), DeadlineUS: l.GetDeadlineUs()}.Check() == nil
+}
+
+// SessionOf returns the id of one of the command's logins, which must be valid.
+func (c *ConfirmLogins) SessionOf(l *ConfirmedLogin) string {
+	return api.SitePrefix(c.GetSite()) + api.HandleOf(l.GetVerifier())
 }
 
 // Bytes returns the size of the login's value and fields.

@@ -53,11 +53,11 @@ func (tx *Tx) Evict(s *Session) {
 	tx.RemoveSession(s, false)
 }
 
-// YieldsRecords reports whether s is a login whose idempotency records of a share end with it, however it ends.
+// YieldsRecords reports whether s is a login whose idempotency records of a share never move from its header to the table.
 //
 // In a flood, the records of strangers would fill their token's share, and so refuse the saves of users. So from half of the
-// share on, a login that has never had a user leaves no record. A late copy of its creation can then bring back its first
-// value, which lets nobody in.
+// share on, a login that has never had a user keeps only its latest records, and leaves none when it ends. A late copy of a
+// save can then bring back an earlier value, which lets nobody in.
 func (r *Reader) YieldsRecords(s *Session, share uint64) bool {
 	return s.IsLogin() && s.UserSinceUS == 0 && r.IsShareHalfFull(share)
 }

@@ -15,8 +15,10 @@ type Site struct {
 	Name string
 	// HasServed is set once a request may have changed or ended a login. An import could undo that, so it is refused.
 	HasServed bool
-	// ImportRunUS is the number of the latest import that has stored a login.
+	// ImportRunUS is the number of the latest import that has stored a login, or has marked the site.
 	ImportRunUS uint64
+	// IsClosed is set while the site's former store is in charge. The logins here may have ended there, so none is served.
+	IsClosed bool
 }
 
 // Sites has a row for each site that has served, or has imported a login.
@@ -27,6 +29,7 @@ var Sites = table.Declare(&table.Table[Site]{
 		c.String(&s.Name)
 		c.Bool(&s.HasServed)
 		c.Uint(&s.ImportRunUS)
+		c.Bool(&s.IsClosed)
 	},
 	Charge: func(s *Site) int { return len(s.Name) + wire.EntryOverheadBytes },
 })
@@ -50,11 +53,34 @@ func (tx *Tx) NoteSiteServed(name string) {
 	if name == tx.servedSite {
 		return
 	}
-	if site := tx.Site(name); !site.HasServed {
+	site := tx.Site(name)
+	if !site.HasServed {
 		site.HasServed = true
 		tx.PutSite(site)
 	}
-	tx.servedSite = name
+	if !site.IsClosed {
+		tx.servedSite = name
+	}
+}
+
+// IsSiteClosed returns Site.IsClosed for the site of a login.
+func (r *Reader) IsSiteClosed(id string) bool {
+	name, _, _ := api.CutLoginID(id)
+	return r.IsFinal(7) && r.Site(name).IsClosed
+}
+
+// IsSiteClosed is that of Reader, but reads no row for the site that has just served.
+func (tx *Tx) IsSiteClosed(id string) bool {
+	name, _, _ := api.CutLoginID(id)
+	return name != tx.servedSite && tx.Reader.IsSiteClosed(id)
+}
+
+// UsersOfSite counts this cell's logins of a site that have a user.
+func (r *Reader) UsersOfSite(site string) (n uint64) {
+	for _, g := range r.loginGroups(table.Range{Prefix: table.NewKey().Text(site)}) {
+		n += g.users
+	}
+	return n
 }
 
 // loginGroup counts the logins that one API token has created at one site.
@@ -102,8 +128,9 @@ type SiteLogins struct {
 	Name                             string
 	Users, Anonymous, AnonymousBytes uint64
 	// Evicted is the number of anonymous logins that have ever ended early to make room.
-	Evicted uint64
-	Served  bool // as Site.HasServed
+	Evicted  uint64
+	Served   bool // as Site.HasServed
+	IsClosed bool
 }
 
 // Sites returns the counts of each site that this cell knows, in the order of their names.
@@ -117,6 +144,7 @@ func (r *Reader) Sites() iter.Seq[SiteLogins] {
 	}
 	for row := range Sites.All(r) {
 		named(row.Name).Served = row.HasServed
+		named(row.Name).IsClosed = row.IsClosed
 	}
 	for _, g := range r.loginGroups(table.Range{}) {
 		s := named(g.site)

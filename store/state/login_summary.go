@@ -21,6 +21,7 @@ func (s *Session) codeSummary(c *table.Coder) {
 	s.codeWithoutKeys(c)
 	table.Number(c, &size)
 	c.Bytes((*[]byte)(&others))
+	s.codeAfterKeys(c)
 }
 
 func (s *Session) decodeSummary(key table.Key, c *table.Coder) {
@@ -28,6 +29,7 @@ func (s *Session) decodeSummary(key table.Key, c *table.Coder) {
 	s.codeWithoutKeys(c)
 	table.Number(c, &s.omittedValueBytes)
 	c.Bytes((*[]byte)(&s.packed))
+	s.codeAfterKeys(c)
 	if s.omittedValueBytes > 0 {
 		s.packed = s.packed.with(LoginValueKey, nil)
 	}

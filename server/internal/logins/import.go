@@ -14,29 +14,77 @@ import (
 	"github.com/baton-cluster/baton/store/state"
 )
 
-const (
-	importedLoginsMax = 256
-	// importsAtOnce bounds the commands of one request that wait for the log.
-	importsAtOnce = 64
-)
+// importsAtOnce bounds the commands of one request that wait for the log.
+const importsAtOnce = 64
 
-// Import runs one step of an import. It returns the import's run and, if another last step must follow, the After of that step.
-func (s *Service) Import(ctx context.Context, from loginop.Sender, step *loginop.Import) (run uint64, next string, _ error) {
-	newRun, err := s.checkImport(ctx, from.Site)
-	switch count := len(step.Logins); {
+// Import runs one step of an import.
+func (s *Service) Import(ctx context.Context, from loginop.Sender, step *loginop.Import) (res loginop.ImportResult, err error) {
+	if err := checkStep(step); err != nil {
+		return res, err
+	}
+	site, err := s.readSite(ctx, from.Site)
+	switch res.Run, res.Confirms = cmp.Or(step.Run, site.newRunUS), site.isFinal; {
 	case err != nil:
-	case step.Run == 0 && (step.Finish || count > 0), step.Finish && count > 0, count > importedLoginsMax:
-		err = wire.Errorf(
+	case site.hasServed: // each cell refuses by itself too, but does not know of a logout that another cell has served
+		err = &wire.Error{Code: wire.Code_CONDITION_FAILED}
+	case !site.isFinal && (step.Live || len(step.Confirm) > 0):
+		err = errNotFinal("a live import")
+	case step.Run != 0:
+		res.Send, res.Next, err = s.runStep(ctx, from, site, step)
+	}
+	return res, explainImportError(from.Site, err)
+}
+
+func checkStep(step *loginop.Import) error {
+	count := len(step.Logins) + len(step.Confirm)
+	switch {
+	case step.Run == 0 && (step.Finish || count > 0), step.Finish && count > 0, count > wire.ImportedLoginsMax:
+		return wire.Errorf(
 			wire.Code_BAD_REQUEST,
 			"begin an import with an empty body, and then send its run with up to %d logins, or with finish",
-			importedLoginsMax,
+			wire.ImportedLoginsMax,
 		)
-	case step.Finish:
-		next, err = s.finishImport(ctx, from.Site, step.Run, step.After)
-	default:
-		err = s.importLogins(ctx, from, step)
+	case slices.ContainsFunc(slices.Concat(step.Logins, step.Confirm), func(l loginop.Imported) bool { return !isHash(l.CookieSHA256) }):
+		return wire.Errorf(wire.Code_BAD_REQUEST, "each imported login needs cookie_sha256: the SHA-256 of its cookie, in base64")
 	}
-	return cmp.Or(step.Run, newRun), next, explainImportError(from.Site, err)
+	return nil
+}
+
+func isHash(b []byte) bool { return len(b) == sha256.Size }
+
+func errNotFinal(subject string) error {
+	return wire.Errorf(wire.Code_UPGRADE_NOT_FINAL, "%s needs a complete upgrade: run `baton upgrade finalize`", subject)
+}
+
+// runStep first marks the site in all cells. So a cell in which this import stores nothing also refuses the late commands of
+// earlier imports.
+func (s *Service) runStep(
+	ctx context.Context,
+	from loginop.Sender,
+	site siteState,
+	step *loginop.Import,
+) (send []int, next string, err error) {
+	mark := &wire.MarkSite{Site: from.Site, RunUs: step.Run}
+	if step.Live {
+		mark.Mark = wire.SiteMark_SITE_MARK_CLOSE
+	}
+	lacksMark := func(c *wire.SiteState) bool { return c.GetImportRunUs() != step.Run || step.Live && !c.GetIsClosed() }
+	if site.isFinal && slices.ContainsFunc(site.cells, lacksMark) {
+		if err := s.markSite(ctx, mark); err != nil {
+			return nil, "", err
+		}
+	}
+	if !step.Finish {
+		if send, err = s.confirmLogins(ctx, from.Site, step); err == nil {
+			err = s.importLogins(ctx, from, step)
+		}
+		return send, "", err
+	}
+	next, err = s.finishImport(ctx, from.Site, step.Run, step.After)
+	if err == nil && next == "" && site.isClosed && !step.Live {
+		err = s.markSite(ctx, &wire.MarkSite{Site: from.Site, RunUs: step.Run, Mark: wire.SiteMark_SITE_MARK_OPEN})
+	}
+	return nil, next, err
 }
 
 func explainImportError(site string, err error) error {
@@ -79,40 +127,57 @@ func (s *Service) importLogins(ctx context.Context, from loginop.Sender, step *l
 }
 
 func prepareImport(from loginop.Sender, l *loginop.Imported, runUS uint64) (loginop.Op, error) {
-	if len(l.CookieSHA256) != sha256.Size {
-		return loginop.Op{}, wire.Errorf(
-			wire.Code_BAD_REQUEST,
-			"each imported login needs cookie_sha256: the SHA-256 of its cookie, in base64",
-		)
-	}
 	c := newSaveCommand(
 		&loginop.Save{User: l.User, Value: &l.Value, Fields: l.Fields, TTLMS: l.TTLMS, ExactTTL: true, DeadlineMS: l.DeadlineMS},
 	)
 	c.Session = loginID(from.Site, api.HandleOf(l.CookieSHA256))
 	c.NewVerifier = l.CookieSHA256
 	c.Token = from.Caller.GetCredential()
-	c.Imported = &wire.ImportedLogin{RunUs: runUS}
-	if l.TTLMS != 0 {
-		c.Imported.TtlLeftUs = min(l.TTLLeftMS, wire.TTLNeverUS/1000) * 1000
-	}
+	c.Imported = &wire.ImportedLogin{RunUs: runUS, TtlLeftUs: ttlLeftUS(l), Tag: l.Tag}
 	return newSave(from.Caller, c)
 }
 
-// checkImport returns a number for a new import of a site's logins. It fails with CONDITION_FAILED if the site has served in
-// any cell. Each cell refuses imported logins by itself too, but it does not know of a logout that another cell has served.
-func (s *Service) checkImport(ctx context.Context, site string) (runUS uint64, _ error) {
-	check := &wire.Command{Kind: &wire.Command_CheckImport{CheckImport: &wire.CheckImport{Site: site}}}
-	for _, cell := range s.cfg.Cells.IDs() {
-		results, err := s.cfg.Cells.Propose(ctx, cell, check)
-		if err != nil {
-			return 0, err
-		}
-		if err := refusal(results[0]); err != nil {
-			return 0, err
-		}
-		runUS = max(runUS, results[0].GetTimeUs())
+func ttlLeftUS(l *loginop.Imported) uint64 {
+	if l.TTLMS == 0 {
+		return 0
 	}
-	return runUS, nil
+	return min(l.TTLLeftMS, wire.TTLNeverUS/1000) * 1000
+}
+
+// confirmLogins returns the indexes of the logins that must be sent. Those include the logins that are moving to another cell.
+func (s *Service) confirmLogins(ctx context.Context, site string, step *loginop.Import) (send []int, _ error) {
+	byCell := map[uint32][]int{}
+	s.cfg.View(func(st *state.Reader) {
+		for i, l := range step.Confirm {
+			cell, _ := st.Cells().CellOf(loginID(site, api.HandleOf(l.CookieSHA256)))
+			byCell[cell] = append(byCell[cell], i)
+		}
+	})
+	for cell, indexes := range byCell {
+		c := &wire.ConfirmLogins{Site: site, RunUs: step.Run}
+		for _, i := range indexes {
+			l := &step.Confirm[i]
+			if len(l.Tag) > wire.ImportTagBytesMax {
+				return nil, wire.Errorf(wire.Code_BAD_REQUEST, "the tag of an imported login has at most %d bytes", wire.ImportTagBytesMax)
+			}
+			c.Logins = append(c.Logins, &wire.ConfirmedLogin{
+				Verifier:   l.CookieSHA256,
+				Tag:        l.Tag,
+				TtlUs:      ttlToUS(l.TTLMS),
+				TtlLeftUs:  ttlLeftUS(l),
+				DeadlineUs: deadlineToUS(l.DeadlineMS),
+			})
+		}
+		res, err := s.commitIn(ctx, cell, &wire.Command{Kind: &wire.Command_ConfirmLogins{ConfirmLogins: c}})
+		if err != nil {
+			return nil, err
+		}
+		for _, i := range res.GetSkipped() {
+			send = append(send, indexes[i])
+		}
+	}
+	slices.Sort(send)
+	return send, nil
 }
 
 // finishImport ends the logins that earlier imports have stored and the import runUS has not, because their users may have

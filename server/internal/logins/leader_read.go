@@ -93,7 +93,7 @@ func (s *Service) remember(id string, stamp answers.Stamp, a *remembered) {
 
 // mustNoteUse reports whether a read at the log time nowUS must first record that an anonymous login is in use.
 func (s *Service) mustNoteUse(l *loginState, op *wire.LoginOp, nowUS uint64) bool {
-	isLoad := !op.GetProlong() && !op.GetOnlyUser()
+	isLoad := !op.GetProlong() && !op.GetOnlyUser() && !op.GetIsMatch()
 	return isLoad && l.isAnonymous() && nowUS >= l.useDueUS && l.admits(op) && s.roomUsed(l.token) >= notedRoom
 }
 
@@ -111,11 +111,15 @@ type loginState struct {
 	token    string
 	useDueUS uint64
 
-	isElsewhere bool
-	cell        uint32 // the cell to try next
+	isSiteClosed bool
+	isElsewhere  bool
+	cell         uint32 // the cell to try next
 }
 
 func loadLogin(st *state.Reader, id string, nowUS uint64) (l loginState) {
+	if st.IsSiteClosed(id) {
+		return loginState{isSiteClosed: true}
+	}
 	s := st.Header(id)
 	if s == nil {
 		l.cell, l.isElsewhere = st.Cells().OtherCellOf(id)
@@ -170,6 +174,8 @@ func (l *loginState) admits(op *wire.LoginOp) bool {
 // respond returns the response to a read at the log time nowUS, or nil if that needs a command.
 func (l *loginState) respond(op *wire.LoginOp, nowUS uint64) *wire.UnownedResp {
 	switch {
+	case l.isSiteClosed:
+		return &wire.UnownedResp{Reply: &wire.Reply{Code: wire.SiteClosed}}
 	case l.isElsewhere:
 		return &wire.UnownedResp{Reply: &wire.Reply{Code: wire.Code_OTHER_CELL}, Cell: l.cell}
 	case !l.admits(op):
@@ -178,6 +184,9 @@ func (l *loginState) respond(op *wire.LoginOp, nowUS uint64) *wire.UnownedResp {
 		return nil
 	case op.GetOnlyUser():
 		return &wire.UnownedResp{Reply: &wire.Reply{}, Login: &wire.StoredLogin{User: l.stored.GetUser()}}
+	case op.GetIsMatch():
+		leftUS := min(state.TimeLeft(l.timeoutUS, nowUS), l.stored.GetValue().GetTtlUs()) // without the grace of a prolonging
+		return &wire.UnownedResp{Reply: &wire.Reply{}, Login: l.stored, LeftUs: leftUS}
 	case !op.GetProlong():
 		return &wire.UnownedResp{Reply: &wire.Reply{}, Login: l.stored, ProlongInUs: state.TimeLeft(l.renewalDueUS, nowUS)}
 	case nowUS < l.renewalDueUS:

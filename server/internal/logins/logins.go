@@ -6,7 +6,7 @@
 //   - send.go gets that request there, and turns the response into a result;
 //   - leader_read.go or leader_change.go serves it at the leader.
 //
-// check.go, user.go, site.go and import.go have the operations on many logins.
+// check.go, user.go, site.go, import.go and move_back.go have the operations on many logins.
 //
 // The package does not decide who may use a site: the gateway has checked that. Nor does it decide the outcome of a change: a
 // login has no owner, so package store has those rules.

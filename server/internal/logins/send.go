@@ -39,7 +39,7 @@ func (s *Service) SaveTogether(ctx context.Context, saves []loginop.Op) []logino
 // ResultOf returns the result in the leader's response, which may be nil or empty.
 func (*Service) ResultOf(op loginop.Op, resp *wire.UnownedResp) loginop.Result {
 	res := resultOf(op, resp.GetReply(), resp.GetNode())
-	res.Login, res.ProlongInUS = resp.GetLogin(), resp.GetProlongInUs()
+	res.Login, res.ProlongInUS, res.LeftUS = resp.GetLogin(), resp.GetProlongInUs(), resp.GetLeftUs()
 	return res
 }
 
@@ -63,6 +63,14 @@ func resultOf(op loginop.Op, reply *wire.Reply, leader string) loginop.Result {
 		res.Outcome = loginop.Refused
 	case code == wire.Code_IDEMPOTENCY_KEY_REUSED && save != nil && save.Creates(): // another request has created the login
 		res.Outcome = loginop.Refused
+	case code == wire.SiteClosed:
+		site, _, _ := api.CutLoginID(op.Req.GetSession())
+		res.Err = wire.Errorf(
+			wire.Code_CONDITION_FAILED,
+			"site %[1]s is closed, because its former store may have had logouts since the last import: stop the site, and import "+
+				"without the option live. Or run `baton logins reset %[1]s`, which ends all its logins",
+			site,
+		)
 	default:
 		res.Err = &wire.Error{Code: code, Message: reply.GetMessage()}
 	}

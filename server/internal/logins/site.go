@@ -38,3 +38,52 @@ func (s *Service) EndOfSite(ctx context.Context, site string, anonymousOnly bool
 	}
 	return count, after, nil
 }
+
+// siteState is what the cells know of a site.
+type siteState struct {
+	cells []*wire.SiteState // nil for a cell below level 7
+	// isFinal is set if all cells have level 7. hasServed and isClosed are set if they are in any cell.
+	isFinal, hasServed, isClosed bool
+	users                        uint64
+	// lastRunUS is the number of the site's latest import. newRunUS is one for a new import, unless the site has served.
+	lastRunUS, newRunUS uint64
+}
+
+// readSite fails unless each cell answers.
+func (s *Service) readSite(ctx context.Context, name string) (site siteState, _ error) {
+	check := &wire.Command{Kind: &wire.Command_CheckImport{CheckImport: &wire.CheckImport{Site: name}}}
+	for _, cell := range s.cfg.Cells.IDs() {
+		res, err := s.commitIn(ctx, cell, check)
+		hasServed := res.GetCode() == wire.Code_CONDITION_FAILED
+		if err != nil && !hasServed {
+			return site, err
+		}
+		site.cells = append(site.cells, res.GetSite())
+		site.hasServed = site.hasServed || hasServed
+		site.isClosed = site.isClosed || res.GetSite().GetIsClosed()
+		site.users += res.GetSite().GetUsers()
+		site.lastRunUS = max(site.lastRunUS, res.GetSite().GetImportRunUs())
+		site.newRunUS = max(site.newRunUS, res.GetTimeUs())
+	}
+	site.isFinal = !slices.Contains(site.cells, nil)
+	return site, nil
+}
+
+// markSite commits a mark in all cells.
+func (s *Service) markSite(ctx context.Context, mark *wire.MarkSite) error {
+	for _, cell := range s.cfg.Cells.IDs() {
+		if _, err := s.commitIn(ctx, cell, &wire.Command{Kind: &wire.Command_MarkSite{MarkSite: mark}}); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// commitIn returns a refusal both as the result and as an error.
+func (s *Service) commitIn(ctx context.Context, cell uint32, cmd *wire.Command) (*wire.Result, error) {
+	results, err := s.cfg.Cells.Propose(ctx, cell, cmd)
+	if err != nil {
+		return nil, err
+	}
+	return results[0], refusal(results[0])
+}

@@ -236,19 +236,16 @@ func (s *Service) endInCells(ctx context.Context, ids []string, newCommand func(
 		first := ids[0]
 		err := s.cfg.Cells.Follow(first, func(cell uint32) (next uint32, elsewhere bool, _ error) {
 			listed := ids
-			results, err := s.cfg.Cells.Propose(ctx, cell, newCommand(listed))
+			res, err := s.commitIn(ctx, cell, newCommand(listed))
 			if err != nil {
 				return 0, false, err
 			}
-			if err := refusal(results[0]); err != nil {
-				return 0, false, err
-			}
-			count += int(results[0].GetEndedLogins())
+			count += int(res.GetEndedLogins())
 			ids = nil
-			for _, i := range results[0].GetSkipped() {
+			for _, i := range res.GetSkipped() {
 				ids = append(ids, listed[i])
 			}
-			return results[0].GetCell(), slices.Contains(ids, first), nil
+			return res.GetCell(), slices.Contains(ids, first), nil
 		})
 		if err != nil {
 			failure = cmp.Or(failure, err)
@@ -265,6 +262,6 @@ func refusal(res *wire.Result) error {
 	case wire.Code_IDEMPOTENCY_KEY_REUSED:
 		return wire.Errorf(code, "the idempotency key was used with another input: use a new key for each request")
 	default:
-		return wire.Errorf(code, "a cell cannot end logins at the moment: retry")
+		return wire.Errorf(code, "a cell cannot change the site's logins at the moment: retry")
 	}
 }

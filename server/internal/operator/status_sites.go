@@ -47,6 +47,7 @@ func addSite(sites []admin.SiteStatus, s admin.SiteStatus) []admin.SiteStatus {
 		return slices.Insert(sites, i, s)
 	}
 	sites[i].Logins.Add(s.Logins)
+	sites[i].IsClosed = sites[i].IsClosed || s.IsClosed
 	for _, r := range s.Requests {
 		sites[i].Requests = addOperation(sites[i].Requests, r)
 	}

@@ -20,7 +20,7 @@ func Sites(st *state.Reader) (list []admin.SiteStatus) {
 		return cmp.Compare(b.Users+b.Anonymous, a.Users+a.Anonymous)
 	})
 	for _, s := range sites[:min(len(sites), sitesMax)] {
-		list = append(list, admin.SiteStatus{Name: s.Name, Logins: countsOf(s)})
+		list = append(list, admin.SiteStatus{Name: s.Name, Logins: countsOf(s), IsClosed: s.IsClosed})
 	}
 	slices.SortFunc(list, func(a, b admin.SiteStatus) int { return cmp.Compare(a.Name, b.Name) })
 	return list
