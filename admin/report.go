@@ -15,13 +15,14 @@ const ReportListMax = 1000
 
 // Report describes what deploys and crashes have cost in a period. It is merged from a history on
 // each node's disk, so it survives restarts. Times are by the clock of the recording node, and
-// restarts, failovers and cut-off calls are ordered by time.
+// restarts, failovers, outages and cut-off calls are ordered by time.
 type Report struct {
 	From      time.Time        `json:"from"`
 	To        time.Time        `json:"to"`
 	Restarts  []Restart        `json:"restarts"`
 	Moves     MoveSummary      `json:"moves"`
 	Failovers []FailoverReport `json:"failovers"`
+	Outages   []Outage         `json:"outages"`
 	// CutOff lists the latest calls that were cut off, and CutOffTotal counts all.
 	CutOff      []CutOffCall `json:"cut_off"`
 	CutOffTotal int          `json:"cut_off_total"`
@@ -70,16 +71,29 @@ type MoveSummary struct {
 	PauseUS Quantiles `json:"pause_us"`
 }
 
-// FailoverReport describes the reassignment of a lost node's sessions.
+// FailoverReport describes the loss of a node, and the reassignment of its sessions. A node that ends while it is drained
+// is not lost.
 type FailoverReport struct {
 	Node     string    `json:"node"`
-	At       time.Time `json:"at"` // when the node was lost, as far as the leader knows
+	At       time.Time `json:"at"` // when the node was last heard
 	Why      string    `json:"why"`
 	Sessions int       `json:"sessions"` // that were awake
-	// TookUS is the time from At until those in use had new owners. It includes ElectionUS, the
-	// time for which the cluster had no leader.
+	// InUse counts those of Sessions that had a client, work or a waiting caller. A leader of 0.7 leaves it 0.
+	InUse int `json:"in_use"`
+	// TookUS is the longest that callers waited: from At until there was a leader, and the sessions in use had new owners.
+	// It is 0 while no record of these owners is at hand. ElectionUS is the part of it in which the cluster had no leader.
 	TookUS     int64 `json:"took_us"`
 	ElectionUS int64 `json:"election_us"`
+}
+
+// Outage describes a time of two seconds or more in which a cell had no quorum with a leader, so that nothing could be
+// written. If the nodes had crashed, it begins at their last records, which is up to 10 seconds early.
+type Outage struct {
+	Cell   string    `json:"cell,omitempty"`
+	At     time.Time `json:"at"`
+	TookUS int64     `json:"took_us"`
+	// Ongoing is set if the outage lasts, as far as the nodes that respond can tell.
+	Ongoing bool `json:"ongoing,omitempty"`
 }
 
 // CutOffCall describes a handler that was still running when its node stopped serving the session

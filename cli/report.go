@@ -24,9 +24,9 @@ func newReportCmd(con *console) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "report",
 		Short: "What recent deploys and crashes have cost",
-		Long: "Lists restarts, moves, failovers, calls that were cut off, the longest pauses of clients, and errors.\n" +
-			"Each node keeps its records on its disk, so the report survives restarts. A node that crashes loses up\n" +
-			"to 10 seconds of records, and cannot record the calls that were running.",
+		Long: "Lists restarts, moves, lost nodes, times without a quorum, calls that were cut off, the longest pauses of\n" +
+			"clients, and errors. Each node keeps its records on its disk, so the report survives restarts. A node that\n" +
+			"crashes loses up to 10 seconds of records, and cannot record the calls that were running.",
 		Example: "  baton report --since 10m\n  baton report --since 24h --json",
 		Args:    cobra.NoArgs,
 	}
@@ -70,12 +70,21 @@ func printCostReport(w io.Writer, r admin.Report) {
 
 	rows = nil
 	for _, f := range r.Failovers {
-		rows = append(
-			rows,
-			[]string{at(f.At), f.Node, formatInt(f.Sessions), formatDuration(f.TookUS), formatDuration(f.ElectionUS), f.Why},
-		)
+		rows = append(rows, append([]string{at(f.At)}, describeFailover(f)...))
 	}
-	section(fmt.Sprintf("Failovers: %d", len(rows)), "AT NODE SESSIONS TOOK ELECTION WHY", rows)
+	section(fmt.Sprintf("Failovers: %d", len(rows)), "AT NODE SESSIONS USED TOOK ELECTION WHY", rows)
+
+	rows = nil
+	for _, o := range r.Outages {
+		took := formatDuration(o.TookUS)
+		if o.Ongoing {
+			took += " so far"
+		}
+		rows = append(rows, []string{at(o.At), took, o.Cell})
+	}
+	if r.Outages != nil { // a node of 0.7 reports none
+		section(fmt.Sprintf("Times without a quorum: %d", len(rows)), "AT TOOK CELL", rows)
+	}
 
 	rows = nil
 	for _, c := range r.CutOff[max(len(r.CutOff)-reportRows, 0):] {
@@ -137,6 +146,18 @@ func describeRestart(s admin.Restart) []string {
 		return []string{s.Node, "crash", "up to " + down, version, "?", "?", ""}
 	}
 	return []string{s.Node, s.Stop + " stop", down, version, formatInt(s.SessionsLeft), formatInt(s.CutOff), s.Reason}
+}
+
+// describeFailover returns the cells of a failover's row, from the node's name on.
+func describeFailover(f admin.FailoverReport) []string {
+	inUse, took := "", formatDuration(f.TookUS)
+	if f.InUse > 0 {
+		inUse = formatInt(f.InUse)
+	}
+	if f.Sessions > 0 && f.TookUS == 0 {
+		took = "?"
+	}
+	return []string{f.Node, formatInt(f.Sessions), inUse, took, formatDuration(f.ElectionUS), f.Why}
 }
 
 func describePauses(q admin.Quantiles) string {

@@ -11,6 +11,7 @@ import (
 type (
 	Server      = group.Server
 	Stats       = group.Stats
+	Vacancy     = group.Vacancy
 	Fault       = group.Fault
 	VoterConfig = group.VoterConfig
 	Profile     = group.Profile
@@ -76,6 +77,9 @@ func (c *Cluster) Servers() []Server { return c.group.Servers() }
 
 // Stats returns the present metrics of this node's Raft server.
 func (c *Cluster) Stats() Stats { return c.group.Stats() }
+
+// Vacancies returns the latest times in which this node knew no leader, oldest first.
+func (c *Cluster) Vacancies() []Vacancy { return c.group.Vacancies() }
 
 // CannotAppend reports whether this node is unable to store log entries at present, because its disk is full or hangs.
 func (c *Cluster) CannotAppend() bool { return c.group.CannotAppend() }

@@ -39,10 +39,12 @@ var boundKey = []byte("lease-bound")
 // fence for a time. A withdrawal is its permanent agreement to the fence, after the promise has run out. lease.Server
 // has these rules; this type adds the lock, and stores on disk what must survive a restart.
 type promises struct {
-	// mu guards server and transits. Read the clock only after taking mu, so that grants and withdrawals see ascending times.
+	// mu guards server, transits and renewedAt. Read the clock only after taking mu, so that grants and withdrawals see ascending times.
 	mu       sync.Mutex
 	server   *lease.Server
 	transits lease.Transits
+	// renewedAt has the wall time of each current incarnation's last request for a renewal.
+	renewedAt map[uint64]time.Time
 
 	// writing is a semaphore that serializes disk writes; acquire it before mu.
 	// It is not a mutex, because the disk may hang and waiters must be able to
@@ -81,6 +83,7 @@ func (c *Cluster) openPromises(stable raft.StableStore) error {
 	c.promises.writing = make(chan struct{}, 1)
 	c.promises.server = lease.NewServer(env.BootTime(c.cfg.Clock), withdrawn, bound)
 	c.promises.over = over
+	c.promises.renewedAt = map[uint64]time.Time{}
 	c.formerVoters.restoreSettledConfig(over)
 	return nil
 }
@@ -148,9 +151,23 @@ func (c *Cluster) GrantRenewal(worker string, r lease.Renewal) lease.Grant {
 	now := env.BootTime(c.cfg.Clock)
 	facts := c.leaseFacts(worker, r.Incarnation)
 	code := p.server.GrantRenewal(now, r, facts)
+	if facts.Current && r.Incarnation != 0 {
+		p.renewedAt[r.Incarnation] = c.cfg.Clock.Wall()
+	}
 	p.mu.Unlock()
 	c.updateLeaseBounds(now, r.T)
 	return lease.Grant{Server: c.cfg.ID, Nonce: r.Nonce, T: r.T, Code: code, Leads: c.hasQuorum()}
+}
+
+// TakeLastRenewal returns when an incarnation that has ended last asked this process for a renewal, or the zero time. It
+// forgets that time.
+func (c *Cluster) TakeLastRenewal(incarnation uint64) time.Time {
+	p := &c.promises
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	at := p.renewedAt[incarnation]
+	delete(p.renewedAt, incarnation)
+	return at
 }
 
 // isAbandoned reports whether a renewal arrives so late that its sender no longer waits for the response.

@@ -227,7 +227,7 @@ func (r *run) suspicionReason(now time.Duration, w *wire.WorkerRow) (why string,
 	}
 	own := r.cfg.Fencing.Own(incarnation)
 	if own.Withdrawn {
-		return "a fence was begun", false
+		return "a leader has given it up", false
 	}
 	if now-k.seen[id].at <= lease.Patience(k.lease) {
 		return "", false // too new to have renewed, or for gossip to know that it is back

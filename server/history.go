@@ -16,6 +16,16 @@ func (n *Node) openHistory(context.Context) error {
 	n.history = history.New(history.Config{
 		Dir: n.cfg.Data, Name: n.cfg.Name, Version: n.cfg.Version, Meter: n.meter, Clock: n.cfg.Clock, Log: n.cfg.Log,
 		Failovers: func() []admin.Failover { return n.operator.Failovers() },
+		Vacancies: n.cluster.Vacancies, TakeLastRenewal: n.cluster.TakeLastRenewal,
+	})
+	view := n.cluster.FSM().View
+	n.history.ObserveWorkers(view, true)
+	n.cluster.FSM().Subscribe(func(_ uint64, events []state.Event) {
+		for _, e := range events {
+			if e.Kind == state.EventWorker || e.Kind == state.EventRestored {
+				n.history.ObserveWorkers(view, e.Kind == state.EventRestored)
+			}
+		}
 	})
 	n.cluster.Reclaimer.OnErase(func(index uint64) error {
 		return n.history.Erase(index, func(id string) (exists bool) {

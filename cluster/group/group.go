@@ -50,6 +50,8 @@ type Group struct {
 	disk    diskWatch
 	terms   termWatch
 	contact *contact.Watch
+	// vacancies are the latest times without a leader.
+	vacancies vacancies
 	// late is the last leader that this voter has helped to replace for being late, or nil.
 	late atomic.Pointer[lateLeader]
 	// awaitedEntries counts the entries that this server has handed to Raft as leader, and whose results it still waits
@@ -292,7 +294,10 @@ func (g *Group) raftConfig(notices chan<- bool, logger hclog.Logger) *raft.Confi
 func (g *Group) observeLeaders(r *raft.Raft) {
 	events := make(chan raft.Observation, 64)
 	observer := raft.NewObserver(events, false, func(o *raft.Observation) bool {
-		_, ok := o.Data.(raft.LeaderObservation)
+		change, ok := o.Data.(raft.LeaderObservation)
+		if ok {
+			g.recordLeader(r, string(change.LeaderID))
+		}
 		return ok
 	})
 	r.RegisterObserver(observer)

@@ -131,7 +131,7 @@ func New(ctx context.Context, c Config) *Transport {
 	t = copyCandidate{newCandidateNamer(preVotes), check}
 	inbound := newInboundGuard(t, streams.appends, preVotes.observePreVote, check, c)
 	network.SetHeartbeatHandler(inbound.answerHeartbeat)
-	followers := &progress{pacer: newFollowerPacer(c.Clock, c.Voters), last: map[raft.ServerID]uint64{}}
+	followers := &progress{pacer: newFollowerPacer(c.Clock, c.Voters), last: map[raft.ServerID]response{}}
 	t = syncedTransport{inbound, ctx, c.Synced, followers}
 	t = pacedTransport{t, followers.pacer}
 	return &Transport{streams: streams, inbound: inbound, progress: followers, holdingTransport: &holdingTransport{

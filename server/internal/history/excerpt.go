@@ -25,6 +25,9 @@ type excerpt struct {
 	Disruptions meter.Disruptions   `json:"disruptions"`
 	Restarts    []admin.Restart     `json:"restarts"`
 	Failovers   map[uint64]failover `json:"failovers"` // by incarnation
+	Losses      []loss              `json:"losses,omitempty"`
+	Gaps        []period            `json:"gaps,omitempty"`
+	RecordsGaps bool                `json:"records_gaps,omitempty"` // false for a node of 0.7
 	Timeline    timeline            `json:"timeline,omitempty"`
 	Owners      map[string]string   `json:"owners,omitempty"` // node names, by the session ids of Load
 }
@@ -50,7 +53,6 @@ func (h *History) readExcerpt(req excerptRequest) (excerpt, error) {
 	})
 	e.Load.KeepHottest(sessionsMax)
 	if err == nil && req.Events {
-		h.writeFailovers()
 		err = h.readEvents(since, &e)
 		e.Disruptions.Add(disruptions)
 		e.Disruptions.CutOffs = latest(e.Disruptions.CutOffs, admin.ReportListMax)
@@ -64,12 +66,23 @@ func (h *History) readExcerpt(req excerptRequest) (excerpt, error) {
 
 // readEvents adds the events from since on to e. h.mu is held.
 func (h *History) readEvents(since time.Time, e *excerpt) error {
+	// The present gap comes first, so that it is not missed if it ends meanwhile.
+	present, err := h.presentGaps()
+	if err != nil {
+		return err
+	}
+	e.Gaps, e.RecordsGaps = present, true
+	h.writeEvents()
 	truncated, err := h.events.read(since, func(_ time.Time, ev event) {
 		switch {
 		case ev.Restart != nil:
 			e.Restarts = append(e.Restarts, *ev.Restart)
 		case ev.Failover != nil:
 			e.Failovers[ev.Failover.Incarnation] = *ev.Failover
+		case ev.Loss != nil:
+			e.Losses = append(e.Losses, *ev.Loss)
+		case ev.Gap != nil:
+			e.Gaps = append(e.Gaps, *ev.Gap)
 		case ev.Disruptions != nil:
 			e.Disruptions.Add(*ev.Disruptions)
 		}

@@ -9,11 +9,19 @@ import (
 	"github.com/baton-cluster/baton/internal/measure/histogram"
 )
 
-// failover is the record of a failover. A later record with the same incarnation replaces it.
+// failover is a leader's record of the sessions that it has reassigned. A later record with the same incarnation replaces it.
 type failover struct {
 	admin.FailoverReport
 	Incarnation uint64 `json:"incarnation"`
 }
+
+// incarnationKey has a node's name, because incarnations are unique only within a cell.
+type incarnationKey struct {
+	node        string
+	incarnation uint64
+}
+
+func (f failover) key() incarnationKey { return incarnationKey{f.Node, f.Incarnation} }
 
 func (f failover) end() time.Time { return f.At.Add(time.Duration(f.TookUS) * time.Microsecond) }
 
@@ -24,14 +32,14 @@ type failoverTracker struct {
 	times    histogram.Durations
 }
 
-// update returns the failovers of list that have reassigned sessions since the former call. The fence
-// of a node without sessions, as after a shutdown, is no failover.
+// update returns the failovers of list that have reassigned sessions since the former call.
 func (t *failoverTracker) update(list []admin.Failover) (changed []failover) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	before := t.sessions
 	t.sessions = map[uint64]int{}
 	for _, f := range list {
+		inUse := f.Sessions
 		f.Sessions += f.OtherSessions
 		t.sessions[f.Incarnation] = f.Sessions
 		if f.Sessions == before[f.Incarnation] {
@@ -43,7 +51,7 @@ func (t *failoverTracker) update(list []admin.Failover) (changed []failover) {
 		}
 		changed = append(changed, failover{Incarnation: f.Incarnation, FailoverReport: admin.FailoverReport{
 			Node: f.Node, At: f.LostAt.UTC(), Why: cmp.Or(f.Why, "its incarnation ended"), Sessions: f.Sessions,
-			TookUS: took.Microseconds(), ElectionUS: f.ElectionUS,
+			InUse: inUse, TookUS: took.Microseconds(), ElectionUS: f.ElectionUS,
 		}})
 	}
 	return changed

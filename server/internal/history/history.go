@@ -1,5 +1,5 @@
 // Package history keeps a node's recent history in its data directory: the figures of package meter
-// for each interval, restarts and failovers. [Reader] merges the histories of all nodes for the admin
+// for each interval, restarts, lost nodes and times without a leader. [Reader] merges the histories of all nodes for the admin
 // methods Top and Report. A history is not replicated, and a node that cannot write it keeps serving.
 package history
 
@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/cluster"
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/measure/histogram"
 	"github.com/baton-cluster/baton/internal/measure/meter"
@@ -21,7 +22,7 @@ import (
 const (
 	// intervalLength is how often the meter's figures are written. A crash loses the current interval.
 	intervalLength = 10 * time.Second
-	// failoverPoll is how often the director's failovers are checked.
+	// failoverPoll is how often failovers, losses and vacancies are checked.
 	failoverPoll = time.Second
 	// intervalSessions is how many sessions of an interval are kept for each measure.
 	intervalSessions = 20
@@ -37,8 +38,11 @@ type Config struct {
 	Meter         *meter.Meter
 	// Failovers returns the latest failovers that this node has handled as the leader.
 	Failovers func() []admin.Failover
-	Clock     env.Clock
-	Log       *slog.Logger
+	// Vacancies and TakeLastRenewal are the methods of cluster.Cluster.
+	Vacancies       func() []cluster.Vacancy
+	TakeLastRenewal func(incarnation uint64) time.Time
+	Clock           env.Clock
+	Log             *slog.Logger
 }
 
 // interval is a record of the load file. Its time is the interval's end. An idle node writes
@@ -48,6 +52,8 @@ type interval struct {
 	Version string     `json:"version"`
 	Load    meter.Load `json:"load"`
 	Stop    *Stop      `json:"stop,omitempty"` // only in the last interval before a stop
+	// LeaderlessSince is set if the node knew no leader at the interval's end.
+	LeaderlessSince time.Time `json:"leaderless_since,omitzero"`
 }
 
 // Stop describes how a node stopped.
@@ -62,6 +68,8 @@ type Stop struct {
 type event struct {
 	Restart     *admin.Restart     `json:"restart,omitempty"`
 	Failover    *failover          `json:"failover,omitempty"`
+	Loss        *loss              `json:"loss,omitempty"`
+	Gap         *period            `json:"gap,omitempty"`
 	Disruptions *meter.Disruptions `json:"disruptions,omitempty"`
 }
 
@@ -70,6 +78,7 @@ type History struct {
 	cfg       Config
 	failures  atomic.Uint64
 	failovers failoverTracker
+	losses    lossWatch
 	callRate  atomic.Uint64 // the bits of CallsPerSecond
 
 	mu      sync.Mutex // guards the files and the fields below
@@ -77,6 +86,8 @@ type History struct {
 	events  file[event]
 	began   time.Time // of the current interval; zero before Start and after Close
 	failing bool      // the latest write failed
+	// vacanciesUntil is the end of the last vacancy that was written.
+	vacanciesUntil time.Time
 }
 
 // New returns a History, which writes nothing before Start.
@@ -109,14 +120,25 @@ func (h *History) Start() {
 		r.Stop, r.SessionsLeft, r.CutOff, r.Reason = admin.StopForced, stop.SessionsLeft, stop.CutOff, stop.Reason
 	}
 	h.checkError(h.events.append(h.began, event{Restart: &r}))
+	if !last.LeaderlessSince.IsZero() {
+		h.writeGap(last.LeaderlessSince, h.began)
+	}
 	h.endInterval(nil) // from here on a crash is recognized
 }
 
 // Run writes the history until ctx ends. Call it after Start.
 func (h *History) Run(ctx context.Context) {
-	for n := 1; env.Sleep(ctx, h.cfg.Clock, failoverPoll) == nil; n++ {
+	for n := 1; ; n++ {
+		before := env.BootTime(h.cfg.Clock)
+		if env.Sleep(ctx, h.cfg.Clock, failoverPoll) != nil {
+			return
+		}
+		slept, now := env.BootTime(h.cfg.Clock)-before, h.now()
 		h.mu.Lock()
-		h.writeFailovers()
+		if slept >= outageMin { // the process was paused, and Raft may never notice that it had no leader
+			h.writeGap(now.Add(-slept), now)
+		}
+		h.writeEvents()
 		if n%int(intervalLength/failoverPoll) == 0 {
 			h.endInterval(nil)
 		}
@@ -131,7 +153,7 @@ func (h *History) Close(stop Stop) {
 	defer h.mu.Unlock()
 	_, totals := h.cfg.Meter.Totals()
 	stop.CutOff = int(totals.CutOffCounts[meter.Shutdown])
-	h.writeFailovers()
+	h.writeEvents()
 	h.endInterval(&stop)
 	h.began = time.Time{}
 }
@@ -152,21 +174,26 @@ func (h *History) endInterval(stop *Stop) {
 	if !disruptions.IsEmpty() {
 		h.checkError(h.events.append(now, event{Disruptions: &disruptions}))
 	}
-	h.checkError(h.load.append(now, interval{Began: h.began, Version: h.cfg.Version, Load: load, Stop: stop}))
+	record := interval{Began: h.began, Version: h.cfg.Version, Load: load, Stop: stop, LeaderlessSince: h.leaderlessSince()}
+	h.checkError(h.load.append(now, record))
 	h.began = now
 }
 
 // CallsPerSecond returns the rate at which handlers ran in the last interval. It does not wait for the disk.
 func (h *History) CallsPerSecond() float64 { return math.Float64frombits(h.callRate.Load()) }
 
-// writeFailovers writes the failovers that are new or have changed. h.mu is held.
-func (h *History) writeFailovers() {
+// writeEvents writes the failovers, losses and vacancies that are new or have changed. h.mu is held.
+func (h *History) writeEvents() {
 	if h.began.IsZero() {
 		return
 	}
 	for _, f := range h.failovers.update(h.cfg.Failovers()) {
 		h.checkError(h.events.append(h.now(), event{Failover: &f}))
 	}
+	for _, l := range h.losses.take() {
+		h.checkError(h.events.append(h.now(), event{Loss: &l}))
+	}
+	h.writeVacancies()
 }
 
 // checkError counts a failed file operation, and logs it unless the former operation failed too.

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/cluster"
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/measure/meter"
 	"github.com/baton-cluster/baton/test/rig"
@@ -45,6 +46,7 @@ func startHistory(dir, version string, failovers *[]admin.Failover) *History {
 	h := New(Config{
 		Dir: dir, Name: "n1", Version: version, Meter: meter.New(), Clock: env.OSClock{}, Log: slog.New(slog.DiscardHandler),
 		Failovers: func() []admin.Failover { return *failovers },
+		Vacancies: func() []cluster.Vacancy { return nil },
 	})
 	h.Start()
 	return h
@@ -121,6 +123,7 @@ func TestForgetAlarmNames(t *testing.T) {
 			Meter:     m,
 			Clock:     env.OSClock{},
 			Failovers: func() []admin.Failover { return nil },
+			Vacancies: func() []cluster.Vacancy { return nil },
 			Log:       slog.New(slog.DiscardHandler),
 		},
 	)

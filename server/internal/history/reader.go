@@ -153,7 +153,26 @@ func (r *Reader) Report(ctx context.Context, req admin.ReportRequest) (admin.Rep
 	report := mergeReport(excerpts)
 	report.To, report.Unreachable = r.local.now(), unreachable
 	report.From = report.To.Add(-since)
+	report.Outages = mergeOutages(excerpts, r.nodesByCell(), report.To)
 	return report, nil
+}
+
+// nodesByCell returns the names of the Reader's nodes by the name of their cell, which is empty in a cluster without cells.
+func (r *Reader) nodesByCell() map[string][]string {
+	nodes, cells := r.nodes(), map[string][]string{}
+	r.roster.View(func(st *state.Reader) {
+		cellOf := map[string]string{}
+		for _, other := range st.Cells().Others() {
+			for _, w := range other.GetWorkers() {
+				cellOf[w.GetId()] = other.GetName()
+			}
+		}
+		for _, w := range nodes {
+			cell := cmp.Or(cellOf[w.GetId()], st.Cells().Own().GetName())
+			cells[cell] = append(cells[cell], w.GetName())
+		}
+	})
+	return cells
 }
 
 // mergeReport returns the report of the excerpts, without its period.
@@ -190,30 +209,6 @@ func mergeReport(excerpts []excerpt) admin.Report {
 	report.Errors = slices.DeleteFunc(methods, func(m admin.MethodStats) bool { return m.Errors == 0 })
 	slices.SortStableFunc(report.Errors, func(a, b admin.MethodStats) int { return cmp.Compare(b.Errors, a.Errors) })
 	return report
-}
-
-// mergeFailovers joins the records of a failover that several leaders handled.
-func mergeFailovers(excerpts []excerpt) []admin.FailoverReport {
-	var all []failover
-	for _, e := range excerpts {
-		all = slices.AppendSeq(all, maps.Values(e.Failovers))
-	}
-	slices.SortFunc(all, func(a, b failover) int { return a.At.Compare(b.At) })
-	type key struct {
-		node        string // incarnations are unique only within a cell
-		incarnation uint64
-	}
-	list, places := []admin.FailoverReport{}, map[key]int{}
-	for _, f := range all {
-		i, seen := places[key{f.Node, f.Incarnation}]
-		if !seen {
-			places[key{f.Node, f.Incarnation}], list = len(list), append(list, f.FailoverReport)
-			continue
-		}
-		list[i].Sessions += f.Sessions
-		list[i].TookUS = max(list[i].TookUS, f.end().Sub(list[i].At).Microseconds())
-	}
-	return list
 }
 
 func mergeCutOffs(excerpts []excerpt) []admin.CutOffCall {
