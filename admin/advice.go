@@ -20,7 +20,10 @@ func (st *Status) Advice() (out []string) {
 	if n := st.Sessions.Unreadable; n > 0 {
 		out = append(
 			out,
-			fmt.Sprintf("%d sessions have no owner, because no active node can read their state version: start a build that can", n),
+			fmt.Sprintf(
+				"%s without an owner, because no active node can read the state version: start a build that can",
+				plural(n, "session"),
+			),
 		)
 	}
 	for _, former := range st.Backup.Former {
@@ -91,7 +94,10 @@ func (st *Status) Advice() (out []string) {
 			out = append(out, n.QuotaWait+": baton top --users")
 		}
 		if n.TaskQueue > 0 {
-			out = append(out, fmt.Sprintf("tasks of %d sessions wait for their turn on %s: more memory runs more", n.TaskQueue, n.Name))
+			out = append(
+				out,
+				fmt.Sprintf("tasks of %s wait for their turn on %s: more memory runs more", plural(n.TaskQueue, "session"), n.Name),
+			)
 		}
 		for _, dir := range n.SetAside {
 			out = append(out, setAsideAdvice(n.Name, dir))
@@ -194,4 +200,12 @@ func (n NodeStatus) settingsAdvice() (out []string) {
 		out = append(out, n.Name+" ignores the setting auth, because its program has its own Authorize")
 	}
 	return out
+}
+
+// plural returns a number with a noun whose plural ends in s.
+func plural[N int | uint64](n N, noun string) string {
+	if n == 1 {
+		return "1 " + noun
+	}
+	return fmt.Sprintf("%d %ss", n, noun)
 }

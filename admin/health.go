@@ -42,6 +42,8 @@ func (st *Status) Troubles(nodes int) (why []string) {
 		}
 		if n.Suspicion != "" {
 			why = append(why, fmt.Sprintf("%s is %s (%s)", n.Name, n.State, n.Suspicion))
+		} else if n.State == "fenced" {
+			why = append(why, n.Name+" is fenced (it was taken for lost, and owns no sessions until it has registered again)")
 		} else if n.State != "active" {
 			why = append(why, n.Name+" is "+n.State)
 		}

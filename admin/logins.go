@@ -67,7 +67,7 @@ func (s SiteStatus) advice() (out []string) {
 		if remedy := refusalRemedies[code]; remedy != "" {
 			out = append(
 				out,
-				fmt.Sprintf("site %s had %d requests refused in the last minute (%s): %s", s.Name, refusals[code], code, remedy),
+				fmt.Sprintf("site %s had %s refused in the last minute (%s): %s", s.Name, plural(refusals[code], "request"), code, remedy),
 			)
 		}
 	}

@@ -240,7 +240,7 @@ type SessionInfo struct {
 	Identity     string `json:"identity"` // of the client that opened it, empty: not known
 	Attached     int    `json:"attached"`
 	TTLS         int64  `json:"ttl_s"`        // -1: never
-	ExpiresInS   int64  `json:"expires_in_s"` // -1 while a client is attached or an alarm is set, or if TTLS is -1
+	ExpiresInS   int64  `json:"expires_in_s"` // until the TTL ends or Deadline comes; -1: no TTL runs, and there is no Deadline
 	Bytes        uint64 `json:"bytes"`
 	NextSeq      uint64 `json:"next_seq"`  // of the client instance attached last
 	AckedSeq     uint64 `json:"acked_seq"` // the highest acknowledged one

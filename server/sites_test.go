@@ -108,7 +108,7 @@ func TestOperatorSeesASite(t *testing.T) {
 	if _, err := site.Load(ctx, cookie); err == nil {
 		t.Fatal("a revoked token loads a login")
 	}
-	expectAdvice(t, operator, "site shop had 1 requests refused in the last minute (token_unknown)")
+	expectAdvice(t, operator, "site shop had 1 request refused in the last minute (token_unknown)")
 	for _, name := range []string{"invented", "INVENTED!"} {
 		resp, err := http.Post("http://"+c.User[0]+"/v1/logins/"+name+"/load", "", nil)
 		rig.Must(t, err)

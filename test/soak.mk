@@ -10,7 +10,7 @@ EXTENDED := test-long race-others sim-scenes sim-tables fuzz-all
 EXTENDED += test-sdk-slow test-sdk-streams test-python test-python-streams test-web
 # These need outside programs, root, or hours.
 EXTENDED += test-tutorials test-erasure test-backup test-export test-quotas test-prometheus test-traces
-EXTENDED += test-web-streams test-game test-chat test-yjs test-react test-proxies
+EXTENDED += test-dashboard test-web-streams test-game test-chat test-yjs test-react test-proxies
 EXTENDED += test-install test-helm test-lines test-capacity test-million-logins test-flood test-large-reads test-replies test-endurance
 
 race-others.needs = cc
@@ -18,6 +18,7 @@ search.needs = git node python3
 mutants-jepsen.needs = node
 test-disk.needs = mounts
 test-upgrade.needs = git node npm python3
+test-dashboard.needs = openssl
 test-install.needs = root ip
 test-helm.needs = root ip apt-get
 test-lines.needs = linux ip node npm

@@ -5,9 +5,11 @@ import (
 	"context"
 	"net/http"
 	"net/url"
+	"strings"
 	"time"
 
 	"github.com/baton-cluster/baton/admin"
+	ids "github.com/baton-cluster/baton/internal/api"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/rpcnet/httppace"
 	"github.com/baton-cluster/baton/rpcnet/peer"
@@ -19,7 +21,7 @@ const (
 	statusAge  = time.Second
 	historyAge = 5 * time.Second
 	// lookupsPerSecond limits the searches, and likewise the requests for one session, of all viewers.
-	lookupsPerSecond = 10
+	lookupsPerSecond = 20
 
 	// The lengths of the lists.
 	sessionsShown = 50
@@ -135,10 +137,37 @@ type sessionsResponse struct {
 	More     bool                `json:"more"`
 }
 
+// findSessions returns the sessions whose ids begin with f.Prefix. If there are none, it tries that text without spaces
+// around it, and then as the id of a login within each site, which is the form that `baton logins list` prints.
+func (a *api) findSessions(ctx context.Context, f admin.SessionFilter) ([]admin.SessionInfo, error) {
+	list, err := a.source.Sessions(ctx, f)
+	text := strings.TrimSpace(f.Prefix)
+	if err == nil && len(list) == 0 && text != f.Prefix {
+		f.Prefix = text
+		list, err = a.source.Sessions(ctx, f)
+	}
+	if err != nil || len(list) > 0 || !ids.IsHandle(text) {
+		return list, err
+	}
+	status, err := a.getStatus(ctx, nil)
+	if err != nil {
+		return nil, err
+	}
+	for _, site := range status.(statusResponse).Sites {
+		f.Prefix = ids.SitePrefix(site.Name) + text
+		logins, err := a.source.Sessions(ctx, f)
+		if err != nil {
+			return nil, err
+		}
+		list = append(list, logins...)
+	}
+	return list, nil
+}
+
 // searchSessions returns one page of the ids with a prefix. Its cost does not grow with the number of
 // sessions, because the store keeps them in the order of their ids.
 func (a *api) searchSessions(ctx context.Context, q url.Values) (any, error) {
-	list, err := a.source.Sessions(
+	list, err := a.findSessions(
 		ctx,
 		admin.SessionFilter{
 			Prefix:   q.Get("prefix"),

@@ -235,7 +235,7 @@ func TestLoginsPage(t *testing.T) {
 	r.run(1, "revoke shop-1")
 	shop.expect(t, "after the rotation", ada, http.StatusOK)
 	old.expect(t, "with the revoked token", ada, http.StatusInternalServerError)
-	if out := r.run(3, "--role dashboard"); !strings.Contains(out, "site shop had 1 requests refused") {
+	if out := r.run(3, "--role dashboard"); !strings.Contains(out, "site shop had 1 request refused") {
 		t.Errorf("the status is:\n%s", out)
 	}
 	t.Run("balancer and alerts", func(t *testing.T) { r.checkNeighbours(t, token, ada) })

@@ -7,62 +7,12 @@ import { duration } from '../../server/dashboard/page/format.js'
 import { Keys } from './baton.mjs'
 import { launch } from './clients.mjs'
 import { Shop } from './shop.mjs'
-import { say } from './watch.mjs'
+import { openViewer } from './viewer.mjs'
 
 const [browser, shop] = await Promise.all([launch('chromium'), Shop.start()]),
   { cluster } = shop
-const page = await browser.newPage(),
+const { page, requested, faults, textOf, textsOf, see, open, signIn, search, run } = await openViewer(browser),
   url = shop.dashboardURL('n1')
-await page.setViewport({ width: 1280, height: 900 })
-const requested = [],
-  faults = []
-page.on('request', r => requested.push(r.url()))
-page.on('pageerror', e => faults.push(e.message))
-page.on(
-  'console',
-  m => m.type() === 'error' && !m.text().startsWith('Failed to load resource') && faults.push(m.text()),
-)
-
-const textOf = selector => page.$eval(selector, e => e.innerText)
-const textsOf = selector => page.$$eval(selector, list => list.map(e => e.textContent))
-
-/** Waits until a visible element has a text that matches pattern, and returns the match. */
-async function see(selector, pattern) {
-  const found = await page
-    .waitForFunction(
-      (selector, source) => {
-        const element = document.querySelector(selector)
-        return element?.checkVisibility() && new RegExp(source).exec(element.innerText)
-      },
-      { polling: 50 },
-      selector,
-      pattern.source,
-    )
-    .catch(async () => assert.fail(`${selector} does not match ${pattern}:\n${await textOf('body')}`))
-  return found.jsonValue()
-}
-
-const open = hash =>
-  page.evaluate(hash => {
-    location.hash = hash
-  }, hash)
-
-async function signIn(token) {
-  await page.waitForSelector('#token', { visible: true })
-  await page.type('#token', token + '\n')
-}
-
-async function search(prefix) {
-  await page.click('#prefix', { count: 3 })
-  await page.keyboard.sendCharacter(prefix)
-  await page.waitForFunction(
-    prefix =>
-      new URLSearchParams(location.hash.split('?')[1]).get('prefix') === prefix &&
-      [...document.querySelectorAll('#list a')].every(a => a.textContent.startsWith(prefix)),
-    { polling: 50 },
-    prefix,
-  )
-}
 
 const tests = {
   async 'only a token for the dashboard signs in'() {
@@ -168,7 +118,7 @@ const tests = {
     await see('#events', new RegExp(`${node} restarted after a crash`))
     const [, took, election] = await see(
       '#events',
-      new RegExp(`${node} was lost.* took (.*), including (.*) for the election`),
+      new RegExp(`${node} was lost.* waited up to (.*), including (.*) for the election`),
     )
     const failover = JSON.parse(await cluster.baton('report', '--json')).failovers.at(-1)
     assert.deepEqual([took, election], [duration(failover.took_us), duration(failover.election_us)])
@@ -218,18 +168,4 @@ const tests = {
   },
 }
 
-let failed = false
-for (const [name, test] of Object.entries(tests)) {
-  await test().then(
-    () => say(name),
-    e => {
-      failed = true
-      console.error(`FAIL: ${name}\n`, e, faults)
-    },
-  )
-  if (failed) break
-}
-say(failed ? 'FAIL' : 'PASS')
-await browser.close()
-await cluster.stop(failed)
-process.exit(failed ? 1 : 0)
+await run(tests, cluster)

@@ -1,7 +1,7 @@
 // Pages in Chromium get 10,000 pushes behind nginx, HAProxy, Caddy and Traefik, each with default settings and with its
 // recipe, while the nodes restart and are killed, and the proxies reload and are killed. Behind each proxy, one page
 // uses /baton.js and one the EventSource of docs/reference/http.md. The back ends send the pushes through the same proxies,
-// and rotate and load the cookies of logins on their sockets.
+// and rotate and load the cookies of logins on their sockets. Arguments select among the proxies.
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import { readFileSync } from 'node:fs'
@@ -133,7 +133,7 @@ async function awaitReaders(readers, count) {
 async function test(cluster, browser, readers) {
   const proxies = [],
     token = await cluster.baton('token', 'create', 'shop')
-  for (const name of proxyNames)
+  for (const name of process.argv.length > 2 ? process.argv.slice(2) : proxyNames)
     for (const settings of ['defaults', 'recipe']) proxies.push(await ReverseProxy.start(name, cluster, settings))
   site.session = await backEnd({ nodes: cluster.urls(), token }).create({ id: 'room', shared: true })
   const { ticket } = site.session

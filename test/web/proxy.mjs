@@ -10,7 +10,8 @@ import { sleep } from './watch.mjs'
 const unpacked = new URL('.proxies', import.meta.url).pathname
 const guide = readFileSync(new URL('../../docs/operations/proxies.md', import.meta.url), 'utf8')
 
-function environment(dir) {
+/** Returns the environment in which a proxy is found, and keeps its files in dir. */
+export function environment(dir) {
   const lib = join(unpacked, 'usr/lib'),
     under = path => {
       try {

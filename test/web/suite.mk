@@ -16,6 +16,11 @@ test-web: build ## Chromium, Firefox and Node.js against three nodes, through mo
 	node test/web/run.mjs
 	node test/web/dashboard.mjs
 
+.PHONY: test-dashboard
+test-dashboard: build chromium ## the dashboard in Chromium while nodes are killed and paused, on a phone, and behind HAProxy with TLS; installs what it needs
+	test/web/setup-proxies.sh haproxy
+	node test/web/dashboard-incidents.mjs
+
 .PHONY: test-web-streams
 test-web-streams: build sdk chromium ## a page's stream in Chromium, through a deploy, a drain, kills and a reload, and over a slow network; installs what it needs
 	node test/web/streams.mjs

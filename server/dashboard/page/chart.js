@@ -38,6 +38,7 @@ export function drawChart(parent, { from, to, series, format, marks }) {
   const right = width - margin.right,
     bottom = height - margin.bottom,
     stepWidth = (right - margin.left) / steps
+  if (stepWidth <= 0) return render(parent)
   const ticks = valueTicks(Math.max(...series.flatMap(s => s.values)) || 1)
   const x = at => margin.left + ((right - margin.left) * (at - from)) / (to - from)
   const y = value => bottom - ((bottom - margin.top) * value) / ticks.at(-1)

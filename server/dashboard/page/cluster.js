@@ -19,7 +19,8 @@ function measureCommands(status) {
 }
 
 function stateBadge(n) {
-  if (!n.reachable) return badge('bad', n.state === 'fenced' ? 'fenced' : 'unreachable')
+  if (!n.reachable) return badge('bad', 'unreachable')
+  if (n.state === 'fenced') return badge('bad', 'rejoining')
   if (n.state === 'draining') return badge('warn', n.sessions ? `draining, ${count(n.sessions)} left` : 'drained')
   return badge(n.state === 'active' && !n.faults?.length ? 'good' : 'bad', n.state)
 }

@@ -23,15 +23,24 @@ export const html = (tag, attributes, ...children) => build(document.createEleme
 export const svg = (tag, attributes, ...children) =>
   build(document.createElementNS('http://www.w3.org/2000/svg', tag), attributes, children)
 
-/** Replaces the children of parent, unless they are unchanged or the user has selected text in them. */
+/** Gives parent the children nodes. It keeps the nodes that are unchanged, and so the user's selection in them. */
+function patch(parent, nodes) {
+  const olds = [...parent.childNodes]
+  for (const [i, node] of nodes.entries()) {
+    if (!olds[i]) parent.append(node)
+    else if (olds[i].isEqualNode(node)) continue
+    else if (olds[i].cloneNode().isEqualNode(node.cloneNode())) patch(olds[i], [...node.childNodes])
+    else olds[i].replaceWith(node)
+  }
+  for (const old of olds.slice(nodes.length)) old.remove()
+}
+
+/** Shows children in parent. A link keeps the focus, also if it moves. */
 export function render(parent, ...children) {
-  const next = parent.cloneNode(false),
-    selection = getSelection()
-  next.append(...toNodes(children))
-  if (next.isEqualNode(parent) || (!selection.isCollapsed && parent.contains(selection.anchorNode))) return
   const focused = parent.contains(document.activeElement) && document.activeElement.href
-  parent.replaceChildren(...next.childNodes)
-  if (focused) [...parent.querySelectorAll('a')].find(a => a.href === focused)?.focus({ preventScroll: true })
+  patch(parent, [...html('div', {}, children).childNodes])
+  if (focused && document.activeElement.href !== focused)
+    [...parent.querySelectorAll('a')].find(a => a.href === focused)?.focus({ preventScroll: true })
 }
 
 export const span = (className, ...children) => html('span', { class: className }, children)
@@ -88,7 +97,7 @@ export function table(rows, empty, ...columns) {
         html(
           'tr',
           {},
-          columns.map(([, cell, kind = '']) => html('td', { class: kind }, cell(row))),
+          columns.map(([heading, cell, kind = '']) => html('td', { class: kind, 'data-label': heading }, cell(row))),
         ),
       ),
     ),

@@ -29,7 +29,7 @@ export const duration = us =>
     [60e6, 'min'],
     [3600e6, 'h'],
     [86400e6, 'days'],
-  ])
+  ]).replace(/^1 days$/, '1 day')
 
 /** Turns a code, such as handler_error, into words. */
 export const words = code => code.replaceAll('_', ' ')

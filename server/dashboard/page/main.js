@@ -5,7 +5,9 @@ import { showCharts, showLoad } from './load.js'
 import { marksOf, showReport } from './report.js'
 import { showSession, showSessions } from './sessions.js'
 
-const pollMs = 2000,
+// Figures look stale after pollMs and lateMs without a response. That must be less than three seconds.
+const pollMs = 1000,
+  lateMs = 1500,
   typingMs = 200,
   timeoutMs = 20_000
 const windowsMs = { '5m': 300_000, '15m': 900_000, '1h': 3_600_000 }
@@ -23,6 +25,8 @@ let typing
 
 /** The messages above the view: lists of [tone, text], by the path that reported them. */
 const notices = new Map()
+
+const pause = () => new Promise(resolve => setTimeout(resolve, pollMs))
 
 function setNotices(path, list) {
   notices.set(path, list)
@@ -49,16 +53,27 @@ async function get(path, params, signal) {
   throw Object.assign(new Error(body.message), { status: response.status, code: body.code })
 }
 
+/** Greys out the figures of a path that are not current. Without a current status, none are. */
+function setStale(path, isStale) {
+  const elements = path === 'status' ? [document.body] : document.querySelectorAll(`[data-output~=${path}]`)
+  for (const element of elements) element.classList.toggle('stale', isStale)
+  if (path === 'status' && isStale) showHealth('warn', 'not current')
+}
+
 /**
  * Passes the responses of a path to show, until the view changes. show may return notices. onError
  * returns true if it has dealt with an error. Paths are polled separately, so that the status is
  * current also while other requests wait for a leader.
  */
 async function poll(path, params, show, onError) {
-  for (const { signal } = polling; !signal.aborted;) {
+  const { signal } = polling
+  if (path !== 'status') setStale(path, true) // the figures may be from an earlier visit of the view
+  while (!signal.aborted) {
+    const late = setTimeout(() => signal.aborted || setStale(path, true), lateMs)
     try {
       const response = await get(path, params, signal)
       if (signal.aborted) return
+      setStale(path, false)
       setNotices(path, show(response) ?? [])
     } catch (e) {
       if (signal.aborted) return
@@ -66,10 +81,16 @@ async function poll(path, params, show, onError) {
         return signOut(
           sessionStorage.getItem(tokenKey) ? 'The token is unknown, revoked or expired, or not for the dashboard.' : '',
         )
+      setStale(path, true)
       setNotices(path, onError?.(e) ? [] : [['bad', e.message]])
+    } finally {
+      clearTimeout(late)
     }
-    do await new Promise(resolve => setTimeout(resolve, pollMs))
-    while (document.hidden && !signal.aborted)
+    await pause()
+    while (document.hidden && !signal.aborted) {
+      setStale(path, true)
+      await pause()
+    }
   }
 }
 
@@ -103,7 +124,6 @@ function pollStatus(show) {
     {},
     status => {
       status.nodes ??= []
-      document.body.classList.remove('stale')
       showHealth(status.healthy ? 'good' : 'bad', status.healthy ? 'healthy' : 'not healthy')
       show?.(status)
       const faults = [status.trouble, status.backup?.error && `Backups are failing: ${status.backup.error}`].filter(
@@ -111,10 +131,7 @@ function pollStatus(show) {
       )
       return [...faults.map(text => ['bad', text]), ...(status.advice ?? []).map(text => ['warn', text])]
     },
-    () => {
-      document.body.classList.add('stale')
-      showHealth('bad', 'no response')
-    },
+    () => showHealth('bad', 'no response'),
   )
 }
 
@@ -163,7 +180,10 @@ function openSessions({ prefix = '', owner = '', failures = '', after = '' }) {
     )
     $('owner').value = owner
   })
-  poll('sessions', { prefix, owner, failures, after }, page => showSessions(page, { prefix, owner, failures, after }))
+  const query = { prefix, owner, failures, after }
+  const clear = () => ['list', 'pages'].forEach(id => render($(id)))
+  clear()
+  poll('sessions', query, page => showSessions(page, query), clear)
 }
 
 function openSession({ id = '' }) {
@@ -175,8 +195,10 @@ function openSession({ id = '' }) {
     { id },
     response => showSession(id, response),
     e => {
-      if (goneCodes.includes(e.code)) showSession(id, { gone: e.code })
-      return goneCodes.includes(e.code)
+      if (!goneCodes.includes(e.code)) return false
+      setStale('session', false)
+      showSession(id, { gone: e.code })
+      return true
     },
   )
 }

@@ -25,15 +25,42 @@ function restartEvent(r) {
   }
 }
 
+function describeWait(f) {
+  const election = `${duration(f.election_us)} for the election`
+  if (f.sessions > 0 && !f.took_us)
+    return `Their new owners are not recorded${f.election_us ? `; callers waited ${election}` : ''}.`
+  if (f.sessions > 0)
+    return `Callers waited up to ${duration(f.took_us)}${f.election_us ? `, including ${election}` : ''}.`
+  return f.election_us
+    ? `Callers waited up to ${election}.`
+    : 'It did not lead and had no sessions, so nobody waited for a successor.'
+}
+
 const failoverEvent = f => ({
   at: f.at,
   tone: 'bad',
   kind: 'failover',
   text: [
-    `${f.node} was lost: ${f.why}. New owners for ${plural(f.sessions, 'session')} with clients took ${duration(f.took_us)}`,
-    f.election_us > 0 && `, including ${duration(f.election_us)} for the election`,
+    `${f.node} was lost: ${f.why}. `,
+    f.sessions > 0 && `It had ${plural(f.sessions, 'awake session')}${f.in_use ? `, ${count(f.in_use)} in use` : ''}. `,
+    describeWait(f),
   ],
 })
+
+const outageEvent = o => ({
+  at: o.at,
+  tone: 'bad',
+  kind: 'no quorum',
+  text: [
+    o.cell ? `Cell ${o.cell}` : 'The cluster',
+    o.ongoing
+      ? ` has had no quorum for ${duration(o.took_us)}, as far as the nodes that respond can tell.`
+      : ` had no quorum for ${duration(o.took_us)}: nothing could be written.`,
+  ],
+})
+
+// A node of 0.7, which `baton dashboard` may ask, reports none.
+const outagesOf = report => report.outages ?? []
 
 const cutOffEvent = c => ({
   at: c.at,
@@ -73,18 +100,22 @@ function jobEvent(j) {
   }
 }
 
-/** Returns the restarts and failovers as marks for a chart. */
+/** Returns the restarts, failovers and outages as marks for a chart. */
 export const marksOf = report => [
   ...report.restarts
     .filter(r => r.stop !== 'none')
     .map(r => ({ at: Date.parse(r.started_at), tone: stops[r.stop][0], label: `${r.node} ${stops[r.stop][2]}` })),
   ...report.failovers.map(f => ({ at: Date.parse(f.at), tone: 'bad', label: `${f.node} was lost` })),
+  ...outagesOf(report).map(o => ({ at: Date.parse(o.at), tone: 'bad', label: 'no quorum' })),
 ]
 
 export function showReport(report, jobs) {
   const restarts = report.restarts.filter(r => r.stop !== 'none'),
     stopsOfKind = kind => restarts.filter(r => r.stop === kind).length
   const { moves, failovers, worst_pause: pause } = report
+  const outages = outagesOf(report),
+    longestWait = Math.max(0, ...failovers.map(f => f.took_us))
+  render($('report-end'), 'until ', timestamp(report.to))
   render(
     $('costs'),
     figure(
@@ -92,11 +123,13 @@ export function showReport(report, jobs) {
       count(restarts.length),
       restarts.length > 0 && `${stopsOfKind('crash')} crashed, ${stopsOfKind('forced')} forced`,
     ),
-    figure(
-      'Failovers',
-      count(failovers.length),
-      failovers.length > 0 && `longest ${duration(Math.max(...failovers.map(f => f.took_us)))}`,
-    ),
+    figure('Failovers', count(failovers.length), longestWait > 0 && `longest ${duration(longestWait)}`),
+    report.outages &&
+      figure(
+        'Times without a quorum',
+        count(outages.length),
+        outages.length > 0 && `${duration(outages.reduce((sum, o) => sum + o.took_us, 0))} in all`,
+      ),
     figure('Sessions moved', count(moves.moved), moves.failed > 0 && `${plural(moves.failed, 'attempt')} aborted`),
     figure(
       'Calls cut off',
@@ -115,6 +148,7 @@ export function showReport(report, jobs) {
   const events = [
     ...report.restarts.map(restartEvent),
     ...failovers.map(failoverEvent),
+    ...outages.map(outageEvent),
     ...report.cut_off.map(cutOffEvent),
     ...jobs.filter(isRecent).map(jobEvent),
   ]
@@ -122,7 +156,9 @@ export function showReport(report, jobs) {
     $('events'),
     table(
       events.sort((a, b) => Date.parse(b.at) - Date.parse(a.at)),
-      'No node was restarted, drained or lost in this period.',
+      report.unreachable
+        ? `Nothing is recorded yet, and the records of ${report.unreachable.join(', ')} are missing.`
+        : 'No node was restarted, drained or lost in this period.',
       ['Time', e => timestamp(e.at), 'narrow'],
       ['Event', e => badge(e.tone, e.kind), 'narrow'],
       ['Details', e => e.text],

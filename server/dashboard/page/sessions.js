@@ -25,7 +25,7 @@ export function showSessions({ sessions, more }, query) {
           : 'There are no sessions.',
       ['Session', s => sessionLink(s.id)],
       ['Node', s => s.owner || span('dim', s.login ? 'login' : s.asleep ? 'asleep' : 'none')],
-      ['Opened by', s => nameOr(s.identity, '–')],
+      ['User', s => nameOr(s.user || s.identity, '–')],
       ['Clients', s => count(s.attached), 'number'],
       ['Failed work', s => span(s.failed_work ? 'bad' : 'dim', count(s.failed_work)), 'number'],
       ['Size', s => bytes(s.bytes), 'number'],
@@ -56,7 +56,7 @@ function historyCard({ changes, acts }) {
       at: c.at,
       text: [
         c.from
-          ? `Moved from ${c.from} to ${c.owner}: ${words(c.reason)}`
+          ? `Moved from ${c.from} to ${c.owner}: ${words(c.reason).replace(/^owner fenced/, 'owner lost')}`
           : `${c.reason === 'woken' ? 'Woken' : 'Opened'} on ${c.owner}`,
         c.pause_us > 0 && `, paused for ${duration(c.pause_us)}`,
         c.from && c.by && span('dim', ` (${c.by})`),
@@ -212,6 +212,12 @@ function contentCards(contents, { clients, total, unreachable }) {
   )
 }
 
+function describeLifetime(s) {
+  const ttl = s.ttl_s >= 0 && `TTL ${duration(s.ttl_s * 1e6)}`
+  if (s.deadline) return ['deadline ', timestamp(s.deadline), ttl && `, ${ttl}`]
+  return ttl ? [ttl, s.expires_in_s < 0 && ', held by a client, alarm or task'] : 'no TTL'
+}
+
 /** Shows the session id. The other fields are absent if it does not exist; gone then says why. */
 export function showSession(id, { session: s, history, clients, gone = history?.gone }) {
   render(
@@ -226,15 +232,9 @@ export function showSession(id, { session: s, history, clients, gone = history?.
           s.migration ? 'moving' : `epoch ${s.epoch}`,
           s.cell && `, cell ${s.cell}`,
         ]),
-        figure('Opened by', s.identity || '–'),
+        s.login || s.user ? figure('User', nameOr(s.user, 'anonymous')) : figure('Opened by', s.identity || '–'),
         figure('Size', bytes(s.bytes), 'of the disk budget'),
-        figure(
-          'Expires in',
-          expiryOf(s),
-          s.ttl_s < 0
-            ? 'no TTL'
-            : `TTL ${duration(s.ttl_s * 1e6)}${s.expires_in_s < 0 ? ', held by a client, alarm or task' : ''}`,
-        ),
+        figure('Expires in', expiryOf(s), describeLifetime(s)),
       ),
     s?.contents.failures.length > 0 && failuresCard(s.contents.failures),
     s && contentCards(s.contents, clients),

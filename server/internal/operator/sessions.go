@@ -128,13 +128,16 @@ func (o *Operator) sessionInfo(s state.Summary, now uint64) admin.SessionInfo {
 	if s.Valid {
 		i.Owner = o.cfg.Roster.WorkerName(s.Owner.GetWorker())
 	}
-	if s.DeadlineUS != 0 {
-		i.Deadline = time.UnixMicro(int64(s.DeadlineUS)).UTC()
-	}
 	if s.TTLUS == wire.TTLNeverUS {
 		i.TTLS = -1
 	} else if s.ExpiresUS != 0 {
 		i.ExpiresInS = max(0, int64(s.ExpiresUS)-int64(now)) / 1e6
+	}
+	if s.DeadlineUS != 0 {
+		i.Deadline = time.UnixMicro(int64(s.DeadlineUS)).UTC()
+		if left := max(0, i.Deadline.Unix()-o.cfg.Clock.Wall().Unix()); i.ExpiresInS < 0 || left < i.ExpiresInS {
+			i.ExpiresInS = left
+		}
 	}
 	return i
 }
