@@ -69,6 +69,7 @@ var (
 	MethodBeginRestore      = Method[RestoreRequest, RestoreRef]{Path: "/v1/sessions/restore/begin", Access: Changes, Leader: true}
 	MethodStageRestore      = Method[RestorePage, struct{}]{Path: "/v1/sessions/restore/stage", Access: Changes, Leader: true}
 	MethodEndRestore        = Method[RestoreEnd, bool]{Path: "/v1/sessions/restore/end", Access: Changes, Leader: true}
+	MethodRestoreMany       = Method[RestoreSteps, []RestoreResult]{Path: "/v1/sessions/restore/many", Access: Changes, Leader: true}
 )
 
 // The logins of web sites.

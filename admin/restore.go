@@ -1,6 +1,10 @@
 package admin
 
-import "context"
+import (
+	"context"
+
+	"github.com/baton-cluster/baton/internal/wire"
+)
 
 // The methods in this file are the steps of `baton session restore` and `baton import`. All of them may
 // be repeated. They fail with RETRY while the session's slot moves to another cell.
@@ -88,4 +92,46 @@ func (a *Client) StageRestore(ctx context.Context, req RestorePage) error {
 // by this request or an earlier one. No node serves the replaced session after that. It fails like the other steps.
 func (a *Client) EndRestore(ctx context.Context, req RestoreEnd) (restored bool, err error) {
 	return call(ctx, a, MethodEndRestore, req)
+}
+
+// RestoreStepsMax bounds RestoreSteps.Steps.
+const RestoreStepsMax = 64
+
+// RestoreSteps is the request of RestoreMany.
+type RestoreSteps struct {
+	Steps []RestoreStep `json:"steps"`
+	By    string        `json:"by,omitempty"`
+}
+
+// RestoreStep has either the request of BeginRestore or that of EndRestore.
+type RestoreStep struct {
+	Begin *RestoreRequest `json:"begin,omitempty"`
+	End   *RestoreEnd     `json:"end,omitempty"`
+}
+
+// Session returns the id of the step's session.
+func (s RestoreStep) Session() string {
+	switch {
+	case s.Begin != nil:
+		return s.Begin.ID
+	case s.End != nil:
+		return s.End.ID
+	}
+	return ""
+}
+
+// RestoreResult is the outcome of a RestoreStep.
+type RestoreResult struct {
+	// Code and Message are those of the error that the step's own method would return.
+	Code    wire.Code `json:"code,omitempty"`
+	Message string    `json:"message,omitempty"`
+	// Ref is the result of BeginRestore, and Restored that of EndRestore.
+	Ref      RestoreRef `json:"ref,omitzero"`
+	Restored bool       `json:"restored,omitempty"`
+}
+
+// RestoreMany runs the steps of several sessions, which share commits and nothing else. It returns a result for each step. After
+// an error, any of them may have taken effect. A node of 0.7 fails with UNKNOWN_METHOD.
+func (a *Client) RestoreMany(ctx context.Context, steps []RestoreStep) ([]RestoreResult, error) {
+	return call(ctx, a, MethodRestoreMany, RestoreSteps{Steps: steps})
 }

@@ -16,9 +16,9 @@ import (
 )
 
 const (
-	// importsAtOnce is how many small sessions are under way, so that they share commits. Sessions larger than
-	// importSmallBytes are imported one at a time, which bounds the memory.
-	importsAtOnce    = 64
+	// importsAtOnce is how many small sessions are under way, so that they share requests. It leaves half of a cell's
+	// unfinished restores to others. Sessions larger than importSmallBytes are imported one at a time, which bounds the memory.
+	importsAtOnce    = 128
 	importSmallBytes = 128 << 10
 	// At importRateMin, none of those sessions waits so long that the cluster drops it.
 	importRateMin     = 1 << 20

@@ -69,17 +69,18 @@ type Wait struct {
 	Name string `json:"name"`
 }
 
-// Restorer restores the sessions of an Extract. It is safe for concurrent use.
+// Restorer restores the sessions of an Extract. It is safe for concurrent use, and concurrent imports share requests.
 type Restorer struct {
 	from    *Extract
 	to      *admin.Client
 	options Options
 	pace    *rate.Limiter
+	batch   *batcher
 }
 
 // NewRestorer returns a Restorer for a cluster, which need not be the backup's.
 func NewRestorer(from *Extract, to *admin.Client, o Options) *Restorer {
-	return &Restorer{from, to, o, rate.NewLimiter(rate.Limit(cmp.Or(o.Rate, RateDefault)), pageBytes)}
+	return &Restorer{from, to, o, rate.NewLimiter(rate.Limit(cmp.Or(o.Rate, RateDefault)), pageBytes), newBatcher(to)}
 }
 
 // Restore restores s under an id, with a new secret. After an error the cluster is unchanged, unless the error says that
@@ -106,7 +107,7 @@ func (r *Restorer) Restore(ctx context.Context, s *Session, id string) (Outcome,
 	for beginnings := 1; ; beginnings++ {
 		var ref admin.RestoreRef
 		err := r.send(ctx, 0, func(ctx context.Context) (err error) {
-			ref, err = r.to.BeginRestore(ctx, req)
+			ref, err = r.stepperOf(s).BeginRestore(ctx, req)
 			return err
 		})
 		out.Replaced = ref.Replaces
@@ -150,7 +151,7 @@ func (r *Restorer) complete(ctx context.Context, s *Session, ref admin.RestoreRe
 		return err
 	}
 	if err = r.send(ctx, len(slices.Concat(end.LastPages...)), func(ctx context.Context) error {
-		_, err := r.to.EndRestore(ctx, end)
+		_, err := r.stepperOf(s).EndRestore(ctx, end)
 		return err
 	}); err == nil {
 		return nil

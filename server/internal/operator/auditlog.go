@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/server/internal/trust"
 )
@@ -47,7 +48,9 @@ func newAuditedCall(log *slog.Logger, r *http.Request, who trust.Caller) *audite
 // begin records the decoded request.
 func (a *auditedCall) begin(req any) {
 	var fields map[string]any
-	if data, err := json.Marshal(req); err == nil {
+	if steps, ok := req.(*admin.RestoreSteps); ok {
+		fields = auditedSteps(steps)
+	} else if data, err := json.Marshal(req); err == nil {
 		dec := json.NewDecoder(strings.NewReader(string(data)))
 		dec.UseNumber()
 		_ = dec.Decode(&fields) // a request that is no object has no fields

@@ -60,6 +60,7 @@ var aftermaths = map[string]aftermath{
 
 	admin.MethodReplaceSecret.Path:  {stays: "session replace-secret"},
 	admin.MethodEndRestore.Path:     {stays: "session restore"},
+	admin.MethodRestoreMany.Path:    {stays: "session restore"},
 	admin.MethodOpenSession.Path:    {stays: "session open"},
 	admin.MethodCallSession.Path:    {stays: "session call"},
 	admin.MethodCloseSession.Path:   {stays: "session close"},

@@ -38,8 +38,7 @@ func errNotRestored(session string, code wire.Code) error {
 	)
 }
 
-// propose commits steps for one session, and returns the result of the last. If that is refused, the error describes the
-// first refusal. Otherwise refusals do not matter: the pages of a repeated request come after the end of their restore.
+// propose commits steps for one session, and returns what lastResult does.
 func (r restores) propose(ctx context.Context, steps ...*wire.Command) (*wire.Result, error) {
 	session := steps[0].Session()
 	if err := api.CheckSessionID(session); err != nil {
@@ -49,6 +48,12 @@ func (r restores) propose(ctx context.Context, steps ...*wire.Command) (*wire.Re
 	if err != nil {
 		return nil, err
 	}
+	return lastResult(session, results)
+}
+
+// lastResult returns the result of a session's last step. If that is refused, the error describes the first refusal.
+// Otherwise refusals do not matter: the pages of a repeated request come after the end of their restore.
+func lastResult(session string, results []*wire.Result) (*wire.Result, error) {
 	last := results[len(results)-1]
 	for _, res := range results {
 		if last.GetCode() != wire.Code_OK && res.GetCode() != wire.Code_OK {
@@ -59,25 +64,38 @@ func (r restores) propose(ctx context.Context, steps ...*wire.Command) (*wire.Re
 }
 
 func (r restores) begin(ctx context.Context, req admin.RestoreRequest) (admin.RestoreRef, error) {
+	steps, err := r.prepareBegin(&req)
+	if err != nil {
+		return admin.RestoreRef{}, err
+	}
+	res, err := r.propose(ctx, steps...)
+	return r.refOf(&req, res), err
+}
+
+func (r restores) prepareBegin(req *admin.RestoreRequest) ([]*wire.Command, error) {
 	var isTooNew bool // no node could serve the session
 	r.cfg.State.View(func(st *state.Reader) {
 		isTooNew = req.StateVersion > 0 && req.StateVersion > st.NewestReadableVersion()
 	})
 	if isTooNew {
-		return admin.RestoreRef{}, errNotRestored(req.ID, wire.Code_STATE_TOO_NEW)
+		return nil, errNotRestored(req.ID, wire.Code_STATE_TOO_NEW)
 	}
-	res, err := r.propose(ctx, &wire.Command{Kind: &wire.Command_BeginRestore{BeginRestore: &wire.BeginRestore{
+	return []*wire.Command{{Kind: &wire.Command_BeginRestore{BeginRestore: &wire.BeginRestore{
 		Session: req.ID, Nonce: req.Nonce, Overwrite: req.Overwrite, DryRun: req.DryRun, Bytes: req.Bytes, ItemBytes: req.ItemBytes,
 		SecretHash: req.SecretHash, TtlUs: req.TTLUS, Shared: req.Shared, DeadlineUs: req.DeadlineUS,
 		Identity: req.Identity, Address: req.Address, Token: req.TokenName, StateVersion: req.StateVersion, IsNew: req.IsNew,
-	}}})
+	}}}}, nil
+}
+
+// refOf returns the response to a beginning that has the result res.
+func (r restores) refOf(req *admin.RestoreRequest, res *wire.Result) admin.RestoreRef {
 	ref := admin.RestoreRef{ID: req.ID, Nonce: req.Nonce, Number: res.GetCurrent(), Replaces: res.GetEpoch() != 0}
 	r.cfg.State.View(func(st *state.Reader) {
 		if st.Archive() != nil {
 			ref.Index, ref.Cell = res.GetPosition()>>state.PositionBits, st.Cells().Own().GetName()
 		}
 	})
-	return ref, err
+	return ref
 }
 
 func (r restores) stage(ctx context.Context, req admin.RestorePage) (struct{}, error) {
@@ -105,20 +123,23 @@ func decodePage(ref admin.RestoreRef, number uint64, content []byte) (*wire.Comm
 }
 
 func (r restores) end(ctx context.Context, req admin.RestoreEnd) (restored bool, err error) {
+	steps, err := prepareEnd(&req)
+	if err != nil {
+		return false, err
+	}
+	res, err := r.propose(ctx, steps...)
+	if err != nil {
+		return false, err
+	}
+	return r.confirmEnd(ctx, &req, res)
+}
+
+func prepareEnd(req *admin.RestoreEnd) (steps []*wire.Command, _ error) {
 	switch {
 	case len(req.Revocations) > wire.RestoreRevocationsMax:
-		return false, wire.Errorf(wire.Code_TOO_MANY, "session %q has more than %d revocations", req.ID, wire.RestoreRevocationsMax)
+		return nil, wire.Errorf(wire.Code_TOO_MANY, "session %q has more than %d revocations", req.ID, wire.RestoreRevocationsMax)
 	case !req.FitsLastPages():
-		return false, wire.Errorf(wire.Code_BAD_REQUEST, "the last pages are too many or too large: stage them")
-	}
-	var steps []*wire.Command
-	for _, content := range req.LastPages {
-		step, err := decodePage(req.RestoreRef, req.Pages, content)
-		if err != nil {
-			return false, err
-		}
-		steps = append(steps, step)
-		req.Pages++
+		return nil, wire.Errorf(wire.Code_BAD_REQUEST, "the last pages are too many or too large: stage them")
 	}
 	c := &wire.EndRestore{
 		Session:  req.ID,
@@ -129,18 +150,38 @@ func (r restores) end(ctx context.Context, req admin.RestoreEnd) (restored bool,
 		Imported: req.Imported,
 		By:       cmp.Or(req.By, "operator"),
 	}
+	for _, content := range req.LastPages {
+		step, err := decodePage(req.RestoreRef, c.Pages, content)
+		if err != nil {
+			return nil, err
+		}
+		steps = append(steps, step)
+		c.Pages++
+	}
 	for _, v := range req.Revocations {
 		c.Revocations = append(
 			c.Revocations,
 			&wire.Revocation{Identity: v.Identity, IssuedUs: v.At.UnixMicro(), UntilUs: uint64(max(v.EndsInUS, 0)), By: v.By},
 		)
 	}
-	res, err := r.propose(ctx, append(steps, &wire.Command{Kind: &wire.Command_EndRestore{EndRestore: c}})...)
-	if err != nil || req.Abort && !res.GetDuplicate() {
-		return false, err
+	return append(steps, &wire.Command{Kind: &wire.Command_EndRestore{EndRestore: c}}), nil
+}
+
+// confirmEnd returns the response to an end that has the result res, once no node serves a session that it has replaced.
+func (r restores) confirmEnd(ctx context.Context, req *admin.RestoreEnd, res *wire.Result) (restored bool, _ error) {
+	if req.Abort && !res.GetDuplicate() {
+		return false, nil
 	}
 	if !res.GetDuplicate() && !req.Imported {
-		r.cfg.Log.Info("a session was restored from a backup", "session", req.ID, "replaced", req.Replaces, "by", c.By)
+		r.cfg.Log.Info(
+			"a session was restored from a backup",
+			"session",
+			req.ID,
+			"replaced",
+			req.Replaces,
+			"by",
+			cmp.Or(req.By, "operator"),
+		)
 	}
 	if version := res.GetRecordVersion(); version != 0 {
 		r.cfg.Cells.AwaitAnnounced(ctx, version)

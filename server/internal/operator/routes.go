@@ -116,6 +116,7 @@ func addRestoreRoutes(o *Operator) {
 	addSessionRoute(o, admin.MethodBeginRestore, steps.begin, func(r admin.RestoreRequest) string { return r.ID })
 	addSessionRoute(o, admin.MethodStageRestore, steps.stage, func(r admin.RestorePage) string { return r.ID })
 	addSessionRoute(o, admin.MethodEndRestore, steps.end, func(r admin.RestoreEnd) string { return r.ID })
+	addRouteVia(o, admin.MethodRestoreMany, whenServing(o, steps.many), allCells{o}.restoreMany)
 }
 
 func sessionOfRef(r admin.SessionRef) string { return r.ID }
