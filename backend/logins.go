@@ -7,6 +7,7 @@ import (
 	"encoding/base64"
 	"encoding/json"
 	"net/http"
+	"slices"
 	"strings"
 	"time"
 	"unicode/utf8"
@@ -77,16 +78,23 @@ type loginJSON struct {
 	ProlongInMS int64             `json:"prolong_in_ms"`
 	UserSinceMS int64             `json:"user_since_ms"`
 	UsedMS      int64             `json:"used_ms"`
+	LeftMS      int64             `json:"left_ms"`
 }
 
 // responseJSON is the response to any operation.
 type responseJSON struct {
 	loginJSON
-	Logins []loginJSON `json:"logins"`
-	Next   string      `json:"next"`
-	Count  int         `json:"count"`
-	Run    uint64      `json:"run"`
-	Ended  []int       `json:"ended"`
+	Logins []*loginJSON `json:"logins"`
+	Next   string       `json:"next"`
+	Count  int          `json:"count"`
+	Run    uint64       `json:"run"`
+	Ended  []int        `json:"ended"`
+
+	// Of an import and of the way back:
+	Confirms   bool   `json:"confirms"`
+	Send       []int  `json:"send"`
+	Cluster    string `json:"cluster"`
+	ImportedMS int64  `json:"imported_ms"`
 }
 
 // decode may change text. It decodes a value at the end by itself, because package json would scan it three times, which costs
@@ -118,12 +126,16 @@ type requestJSON struct {
 	Except      string            `json:"except,omitzero"`
 	After       string            `json:"after,omitzero"`
 
-	// Of an import, and of each of its logins:
-	Run          uint64            `json:"run,omitzero"`
-	Logins       []json.RawMessage `json:"logins,omitzero"`
-	Finish       bool              `json:"finish,omitzero"`
-	CookieSHA256 []byte            `json:"cookie_sha256,omitzero"`
-	TTLLeftMS    int64             `json:"ttl_left_ms,omitzero"`
+	// Of an import, of each of its logins, and of the way back:
+	Run          uint64         `json:"run,omitzero"`
+	Live         bool           `json:"live,omitzero"`
+	Confirm      []*requestJSON `json:"confirm,omitzero"`
+	Logins       []*requestJSON `json:"logins,omitzero"`
+	Finish       bool           `json:"finish,omitzero"`
+	CookieSHA256 []byte         `json:"cookie_sha256,omitzero"`
+	TTLLeftMS    int64          `json:"ttl_left_ms,omitzero"`
+	Tag          []byte         `json:"tag,omitzero"`
+	Hashes       [][]byte       `json:"hashes,omitzero"`
 }
 
 // cookieBytesMax is the most that browsers keep of a cookie (RFC 6265, section 6.1).
@@ -295,12 +307,18 @@ func (l *Logins) newRequest(operation, key string) *request {
 	return &request{method: http.MethodPost, path: l.path + operation, key: key, isOfKeys: true, isOfLogins: true}
 }
 
-func (body *requestJSON) encode() ([]byte, error) {
-	isText := utf8.ValidString(body.User) // JSON would replace invalid bytes, and so merge two names
+// hasInvalidName reports whether JSON would replace bytes of a name, and so could merge two names.
+func (body *requestJSON) hasInvalidName() bool {
 	for name := range body.Fields {
-		isText = isText && utf8.ValidString(name)
+		if !utf8.ValidString(name) {
+			return true
+		}
 	}
-	if !isText {
+	return !utf8.ValidString(body.User) || slices.ContainsFunc(body.Logins, (*requestJSON).hasInvalidName)
+}
+
+func (body *requestJSON) encode() ([]byte, error) {
+	if body.hasInvalidName() {
 		return nil, api.Errorf(api.BadRequest, "the names of users and of independent fields must be valid UTF-8")
 	}
 	text, _ := json.Marshal(body) // strings, bytes and numbers always encode

@@ -17,6 +17,8 @@ var errIndependentUser = errors.New("scsstore: the result of User depends on a v
 type contents struct {
 	deadline       time.Time
 	values, fields map[string]any
+	// encoded is the encoding of deadline and values, or nil.
+	encoded []byte
 }
 
 func (c contents) all() map[string]any {
@@ -28,6 +30,22 @@ func (c contents) all() map[string]any {
 
 // isSame compares decoded values, because gob encodes the same map differently each time.
 func isSame(a, b map[string]any) bool { return maps.EqualFunc(a, b, reflect.DeepEqual) }
+
+// surelyDiffer reports whether values have changed since shallow was copied from them. It ignores whatever a request can change in
+// place, because that changes in the copy too. shallow may be nil.
+func surelyDiffer(shallow, values map[string]any) bool {
+	return shallow != nil && !maps.EqualFunc(shallow, values, func(a, b any) bool {
+		switch before, after := reflect.ValueOf(a), reflect.ValueOf(b); {
+		case before.Kind() != after.Kind():
+			return false
+		case before.Kind() == reflect.Slice:
+			return before.Len() == after.Len()
+		case before.Kind() == reflect.String, before.Kind() == reflect.Bool, before.CanInt(), before.CanUint():
+			return a == b
+		}
+		return true
+	})
+}
 
 // decode returns the contents of a stored login, or nothing if l has no value.
 func (s *Store) decode(l *backend.Login) (c contents, err error) {
@@ -44,23 +62,33 @@ func (s *Store) decode(l *backend.Login) (c contents, err error) {
 	return c, err
 }
 
-// join returns a stored login as scs would have encoded it.
-func (s *Store) join(l *backend.Login) ([]byte, error) {
+// join returns a stored login as scs would have encoded it. It also returns the login's contents if it had to decode them.
+func (s *Store) join(l *backend.Login) (data []byte, _ *contents, _ error) {
 	if len(l.Fields) == 0 {
-		return l.Value, nil
+		return l.Value, nil, nil
 	}
 	c, err := s.decode(l)
-	if err != nil {
-		return nil, err
+	if err == nil {
+		data, err = s.manager.Codec.Encode(c.deadline, c.all())
 	}
-	return s.manager.Codec.Encode(c.deadline, c.all())
+	return data, &c, err
 }
 
 // split decodes what scs has encoded, and returns it with its user.
-func (s *Store) split(data []byte) (c contents, user string, err error) {
-	if c.deadline, c.values, err = s.manager.Codec.Decode(data); err != nil {
+func (s *Store) split(data []byte) (c contents, user string, _ error) {
+	deadline, values, err := s.manager.Codec.Decode(data)
+	if err != nil {
 		return c, "", err
 	}
+	if c, user, err = s.divide(deadline, values); len(c.fields) == 0 {
+		c.encoded = data
+	}
+	return c, user, err
+}
+
+// divide takes the independent fields out of values.
+func (s *Store) divide(deadline time.Time, values map[string]any) (c contents, user string, _ error) {
+	c.deadline, c.values = deadline, values
 	user = s.cfg.User(c.values)
 	c.fields = map[string]any{}
 	for name, value := range c.values {
@@ -70,7 +98,7 @@ func (s *Store) split(data []byte) (c contents, user string, err error) {
 		}
 	}
 	if len(c.fields) > 0 && s.cfg.User(c.values) != user {
-		return c, "", errIndependentUser
+		return c, user, errIndependentUser
 	}
 	return c, user, nil
 }
@@ -87,7 +115,9 @@ func (s *Store) encodeChange(save *backend.Save, before, after contents, withVal
 		before, withValue = contents{}, true
 	}
 	if withValue || !after.deadline.Equal(before.deadline) || !isSame(after.values, before.values) {
-		save.Value, err = s.manager.Codec.Encode(after.deadline, after.values)
+		if save.Value = after.encoded; save.Value == nil {
+			save.Value, err = s.manager.Codec.Encode(after.deadline, after.values)
+		}
 		save.TTL = max(s.manager.IdleTimeout, 0)
 		save.Deadline = time.UnixMilli(after.deadline.UnixMilli() + 1) // never the zero time
 	}

@@ -18,9 +18,11 @@ type login struct {
 	store *Store
 	// cookie, id and user are as the request has loaded or last stored them. cookie is empty if there is no stored login.
 	cookie, id, user string
-	// loaded is the login as it was loaded, and saved is what the request has stored since, or nil.
+	// loaded is the login as it was loaded, and saved is what the request has stored since or has decoded of it, or nil.
 	loaded backend.Login
 	saved  *contents
+	// shallow is nil, or a copy of the loaded values that shares their slices, maps and pointers with the application.
+	shallow map[string]any
 	// isValid is set if the cluster has accepted the cookie when it was last sent.
 	isValid bool
 	// isOutlived is set if another request has logged the user out first. This request can then store no user.
@@ -42,9 +44,12 @@ func (l *login) save(ctx context.Context, data []byte, newToken string, isExplic
 	if mayOmit && l.saved == nil && len(l.loaded.Fields) == 0 && bytes.Equal(data, l.loaded.Value) {
 		return l.prolong(ctx)
 	}
-	before, beforeErr := l.known()
+	var before contents // if it stays empty, all is stored
 	after, user, err := l.store.split(data)
-	if err = cmp.Or(beforeErr, err); err != nil {
+	if err == nil && (l.saved != nil || len(after.fields) > 0 || !surelyDiffer(l.shallow, after.values)) {
+		before, err = l.known()
+	}
+	if err != nil {
 		return err
 	}
 	hasChanges := newToken != "" || !after.deadline.Equal(before.deadline) || !isSame(after.all(), before.all())
@@ -121,7 +126,7 @@ func (l *login) retire(ctx context.Context) error {
 	if l.user == "" || err != nil {
 		return l.end(ctx)
 	}
-	known.deadline = time.Now().Add(retiredTime)
+	known.deadline, known.encoded = time.Now().Add(retiredTime), nil
 	save := backend.Save{Cookie: l.cookie, LoadedUser: l.user, NewCookie: backend.RotatedCookie(l.id), User: l.user}
 	if err := l.store.encodeChange(&save, known, known, true); err != nil {
 		return err

@@ -95,11 +95,7 @@ func (w *response) WriteHeader(status int) {
 
 // isLogout reports whether the request has removed the user whom it has loaded.
 func (w *response) isLogout() bool {
-	ctx, values := w.request.Context(), map[string]any{}
-	for _, name := range w.store.manager.Keys(ctx) {
-		values[name] = w.store.manager.Get(ctx, name)
-	}
-	user := w.store.cfg.User(values)
+	user := w.store.cfg.User(w.store.valuesOf(w.request.Context()))
 	w.state.mu.Lock()
 	defer w.state.mu.Unlock()
 	return w.state.user != "" && user == ""

@@ -1,16 +1,15 @@
 package logins
 
 import (
-	"cmp"
 	"crypto/sha256"
 	"errors"
 	"fmt"
 	"net"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"golang.org/x/sync/errgroup"
 
@@ -18,7 +17,6 @@ import (
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/backend"
 	"github.com/baton-cluster/baton/test/rig"
-	"github.com/baton-cluster/baton/test/rig/testcluster"
 )
 
 // crowdSize returns the number of logins that a test imports or watches.
@@ -39,12 +37,12 @@ func forEach(t *testing.T, n int, do func(i int) error) {
 	rig.Must(t, all.Wait())
 }
 
-// logInAll returns the browsers of the users "user0", "user1" and so on.
-func (s *site) logInAll(t *testing.T, n int) []browser {
+// logInAll returns the browsers of the users "user0", "user1" and so on, who have also run the given steps.
+func (s *site) logInAll(t *testing.T, n int, steps ...string) []browser {
 	browsers := make([]browser, n)
 	forEach(t, n, func(i int) error {
 		browsers[i] = browser{t: t, site: s}
-		r := browsers[i].fetch("renew", fmt.Sprint("put user user", i), "put tab 1")
+		r := browsers[i].fetch(append([]string{"renew", fmt.Sprint("put user user", i), "put tab 1"}, steps...)...)
 		if r.err == nil {
 			browsers[i].accept(r)
 		}
@@ -80,12 +78,18 @@ func TestImport(t *testing.T) {
 	addCell(t, c)
 	client, cfg := newClient(t, c, admin.APITokenRequest{Name: "site", Prefix: "login:"})
 	t.Run("after an interruption", func(t *testing.T) { testInterruptedImport(t, client) })
+	t.Run("the options of scs", func(t *testing.T) { testSCSSource(t, client) })
+	t.Run("the decodings of scs", func(t *testing.T) { testSCSDecoding(t, client) })
 	for name, setSource := range map[string]func(*testing.T, *settings){
 		"scs-memory":      func(*testing.T, *settings) {},
 		"express-memory":  func(*testing.T, *settings) {},
 		"express-redis":   func(t *testing.T, s *settings) { s.Redis = startRedis(t) },
 		"django-database": func(t *testing.T, s *settings) { s.Database = filepath.Join(t.TempDir(), "sessions") },
 		"django-redis":    func(t *testing.T, s *settings) { s.Redis = startRedis(t) },
+		"django-cached": func(t *testing.T, s *settings) {
+			s.Redis = startRedis(t)
+			s.Database = filepath.Join(t.TempDir(), "sessions")
+		},
 		"django-django-redis": func(t *testing.T, s *settings) {
 			s.Redis = startRedis(t)
 			s.UsesDjangoRedis = true
@@ -97,59 +101,16 @@ func TestImport(t *testing.T) {
 				cfg := cfg
 				cfg.Site = name
 				setSource(t, &cfg)
-				testMove(t, c, start, cfg)
+				size := min(crowdSize(), 600) // several groups of logins
+				if slices.Contains([]string{"scs-memory", "express-redis", "django-redis"}, name) {
+					size = crowdSize()
+				}
+				m := startMove(t, c, start, cfg, size)
+				m.moveIn(t)
+				m.moveBack(t)
 			})
 		}
 	}
-}
-
-// testMove takes a site from its library's own store to Baton.
-func testMove(t *testing.T, c *testcluster.Cluster, start func(*testing.T, settings), cfg settings) {
-	cfg.IsControl = true
-	former := startSite(t, start, cfg)
-	operator := &browser{t: t, site: former}
-	beforeFirst := time.Now()
-	former.logIn(t, cfg.Site)
-	afterFirst := time.Now()
-	browsers := former.logInAll(t, crowdSize())
-	leaver := former.logIn(t, "leaver")
-	operator.do("import") // a rehearsal
-	loggedOut := *leaver
-	leaver.do("logout")
-
-	began := time.Now()
-	imported := operator.do("import").Imported
-	took := time.Since(began)
-	t.Logf("%d logins were imported in %v", imported, took)
-
-	// The cluster knows the first login's expiry in whole seconds, and each step of its import has lengthened it.
-	first, err := c.Admin().Sessions(rig.Context(t), admin.SessionFilter{Identity: cfg.Site})
-	rig.Must(t, err)
-	idle, left := time.Duration(cfg.Idle)*time.Second, time.Duration(first[0].ExpiresInS)*time.Second
-	if left < idle-time.Since(beforeFirst)-2*time.Second || left > idle-began.Sub(afterFirst)+took+2*time.Second {
-		t.Errorf("a login that was last used %v ago has %v of %v left", time.Since(afterFirst), left, idle)
-	}
-
-	cfg.IsControl = false
-	moved := startSite(t, start, cfg)
-	forEach(t, len(browsers), func(i int) error {
-		browsers[i].site = moved
-		r := browsers[i].fetch()
-		if r.Fields["user"] != fmt.Sprint("user", i) || r.Fields["tab"] != "1" {
-			return cmp.Or(r.err, fmt.Errorf("user %d has the fields %v", i, r.Fields))
-		}
-		return nil
-	})
-	loggedOut.site = moved
-	loggedOut.want("")
-
-	// One logout, which only one cell sees, ends the time for imports.
-	ada := browsers[0]
-	browsers[0].do("logout")
-	if err := operator.fetch("import").err; err == nil {
-		t.Error("a site that has served has accepted an import")
-	}
-	ada.want("")
 }
 
 func testInterruptedImport(t *testing.T, client *backend.Client) {

@@ -11,13 +11,16 @@
 //	stream                        begins the response, if the library can do that within a handler
 //	wait GATE                     waits for the test
 //	watch                         responds when the login has ended, as an event stream would. Watching counts such requests
-//	import                        copies the logins of a control site to Baton, and sets Imported
+//	cart COUNT                    puts the field "cart", which has as many types as the library's store keeps
+//	import [live]                 copies the logins of a control site to Baton, and sets Imported
+//	moveback [apply], clear       take a control site back from Baton. The former sets Moved
 //	list USER, end USER ID, endall USER, endothers USER
 package logins
 
 import (
 	"cmp"
 	"context"
+	"encoding/gob"
 	"encoding/json"
 	"fmt"
 	"net"
@@ -50,16 +53,20 @@ type settings struct {
 	IsBrowserCookie bool // the cookie of Express has no maxAge, which each login would keep for itself
 	IsControl       bool // the site uses its library's own store
 	// Redis is the address of the server that has a control site's logins, and Database is a file of SQLite for those of Django.
-	// Without both, they are in memory.
+	// Without both, they are in memory. With both, Django uses cached_db.
 	Redis, Database string
 	UsesDjangoRedis bool // in place of Django's own cache for Redis
 }
 
 type page struct {
+	// Fields shows each value that is no string with its types.
 	Fields             map[string]string
 	Logins             []listedLogin
 	Watching, Imported int
+	Moved              moved
 }
+
+type moved struct{ Kept, Deleted, Lost int }
 
 type listedLogin struct {
 	ID, Device string
@@ -125,6 +132,13 @@ func (s *formerStore) timeLeft(_ context.Context, token string) (time.Duration, 
 	return time.Until(expiry.(time.Time)), nil
 }
 
+type cart struct {
+	Items  map[int16]uint8
+	Others []any
+}
+
+func init() { gob.Register(cart{}) }
+
 func userOf(values map[string]any) string {
 	user, _ := values["user"].(string)
 	return user
@@ -167,7 +181,9 @@ func (s *scsSite) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		}
 	}
 	for _, name := range s.Keys(ctx) {
-		p.Fields[name] = s.GetString(ctx, name)
+		if p.Fields[name] = s.GetString(ctx, name); name == "cart" && p.Fields[name] == "" {
+			p.Fields[name] = fmt.Sprintf("%#v", s.Get(ctx, name))
+		}
 	}
 	json.NewEncoder(w).Encode(p)
 }
@@ -207,8 +223,18 @@ func (s *scsSite) run(ctx context.Context, w http.ResponseWriter, p *page, step 
 		s.watching.Add(1)
 		<-watched.Done()
 		s.watching.Add(-1)
+	case "cart":
+		count, _ := strconv.Atoi(step[1])
+		s.Put(ctx, "cart", cart{map[int16]uint8{17: uint8(count)}, []any{int64(1), 1.0, []byte("1")}})
 	case "import":
-		p.Imported, err = s.store.Import(ctx, scsstore.Source{Manager: s.SessionManager, TimeLeft: s.Store.(*formerStore).timeLeft})
+		source := scsstore.Source{Manager: s.SessionManager, TimeLeft: s.Store.(*formerStore).timeLeft, Live: len(step) > 1}
+		p.Imported, err = s.store.Import(ctx, source)
+	case "moveback":
+		report, err := s.store.MoveBack(ctx, scsstore.Source{Manager: s.SessionManager}, scsstore.MoveBackOptions{Apply: len(step) > 1})
+		p.Moved = moved{report.Kept, report.Deleted, report.Lost}
+		return err
+	case "clear":
+		_, err = scsstore.ClearFormer(ctx, scsstore.Source{Manager: s.SessionManager})
 	case "list":
 		logins, err := s.store.List(ctx, step[1])
 		for _, l := range logins {

@@ -4,6 +4,7 @@ import json
 import os
 import sys
 import threading
+from collections import Counter
 from contextlib import suppress
 from datetime import timedelta
 from urllib.request import ProxyHandler, build_opener
@@ -18,12 +19,12 @@ from django.test import override_settings
 from django.urls import path
 
 import baton
-from baton.django import end_login, end_logins, import_logins, list_logins, watch
+from baton.django import clear_former, end_login, end_logins, import_logins, list_logins, move_back, watch
 
 site = json.loads(os.environ["SITE"])
 former_engine, former_settings = "django.contrib.sessions.backends.cache", {}
 if site["Database"]:
-    former_engine = "django.contrib.sessions.backends.db"
+    former_engine = "django.contrib.sessions.backends." + ("cached_db" if site["Redis"] else "db")
     options = {"init_command": "PRAGMA synchronous=OFF", "transaction_mode": "IMMEDIATE", "timeout": 60}
     former_settings = {
         "INSTALLED_APPS": ["django.contrib.sessions"],
@@ -31,10 +32,10 @@ if site["Database"]:
             "default": {"ENGINE": "django.db.backends.sqlite3", "NAME": site["Database"], "OPTIONS": options}
         },
     }
-elif site["Redis"]:
+if site["Redis"]:
     backend = "django_redis.cache" if site["UsesDjangoRedis"] else "django.core.cache.backends.redis"
     cache = {"BACKEND": f"{backend}.RedisCache", "LOCATION": f"redis://{site['Redis']}", "KEY_PREFIX": "[shop]"}
-    former_settings = {"CACHES": {"default": cache}}
+    former_settings |= {"CACHES": {"default": cache}}
 settings.configure(
     **former_settings,
     SECRET_KEY="django",
@@ -51,6 +52,7 @@ settings.configure(
         "SITE": site["Site"],
         "INDEPENDENT": site.get("Independent") or [],
         "USER": lambda data: data.get("user"),
+        "SERIALIZER": "pickle" if site["Redis"] else None,
     },
 )
 if site["Database"]:
@@ -60,7 +62,7 @@ watches = set()
 
 
 def serve(request):
-    session, logins, imported = request.session, [], 0
+    session, logins, imported, moved = request.session, [], 0, {}
     session.keys()  # loads the login, as a look at request.user would
     for step in request.GET.getlist("do"):
         match step.split(" "):
@@ -97,9 +99,18 @@ def serve(request):
                 watches.add(ended)
                 ended.wait()
                 watches.remove(ended)
-            case ["import"]:
+            case "cart", count:
+                others = [Counter({17: 1}), (1, 1.0, True)] if site["Redis"] else [1, 1.0, True]
+                session["cart"] = {17 if site["Redis"] else "17": int(count), "others": others}
+            case "import", *live:
                 with override_settings(MIDDLEWARE=[]):  # as after the change of the settings
-                    imported = import_logins(former_engine)
+                    imported = import_logins(former_engine, live=bool(live))
+            case "moveback", *apply:
+                with override_settings(MIDDLEWARE=[]):
+                    report = move_back(former_engine, apply=bool(apply))
+                    moved = {"kept": report.kept, "deleted": report.deleted, "lost": report.lost}
+            case ["clear"]:
+                clear_former(former_engine)
             case "list", user:
                 logins = [
                     {"id": id, "device": data.get("device"), "isCurrent": is_current}
@@ -111,8 +122,10 @@ def serve(request):
                 end_logins(user)
             case "endothers", user:
                 end_logins(user, keep=session)
-    fields = {name: value for name, value in session.items() if name != "_session_expiry"}
-    return JsonResponse({"fields": fields, "logins": logins, "watching": len(watches), "imported": imported})
+    fields = {name: str(value) for name, value in session.items() if name != "_session_expiry"}
+    return JsonResponse(
+        {"fields": fields, "logins": logins, "watching": len(watches), "imported": imported, "moved": moved}
+    )
 
 
 class Handler(WSGIRequestHandler):

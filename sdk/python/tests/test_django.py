@@ -1,18 +1,32 @@
 """What only the store for Django has. test/logins has the rules that all stores share."""
 
+import asyncio
 import uuid
+from collections import Counter
 
 import django
 import pytest
 from django.apps import apps
 from django.conf import settings
 from django.core.exceptions import ImproperlyConfigured
+from django.core.signing import JSONSerializer
 from django.http import HttpResponse
 from django.test import RequestFactory, override_settings
 
 import baton
 from baton._logins import LoginOperations
-from baton.django import LoginEndedError, SessionMiddleware, SessionStore, end_logins, list_logins
+from baton.django import (
+    LoginEndedError,
+    SessionMiddleware,
+    SessionStore,
+    SourceError,
+    end_logins,
+    import_logins,
+    list_logins,
+    move_back,
+    watch,
+)
+from baton.django._sources import FormerSession, Source
 
 settings.configure(SECRET_KEY="test", SESSION_ENGINE="baton.django", INSTALLED_APPS=["django.contrib.sessions"])
 django.setup()
@@ -63,6 +77,7 @@ def log_in(**fields):
         ({"SITE": "shop", "SECRET": "x" * 32}, "remove SECRET"),
         ({"PREFIX": "login:"}, "replace PREFIX"),
         ({"SITE": "shop", "USER": "member_id"}, "set USER"),
+        ({"SITE": "shop", "SERIALIZER": "yaml"}, "set SERIALIZER"),
         ({"SITE": "shop", "CLIENT": "http://node"}, "set CLIENT"),
         ({"SITE": "shop", "INDEPENDENT": "theme"}, "set INDEPENDENT"),
         ({"SITE": "shop", "INDEPENDENT": ["_auth*"]}, "matches _auth_user_id"),
@@ -171,3 +186,78 @@ def test_copy_does_not_outlive_a_logout_just_before_it_is_stored(site, monkeypat
     assert list_logins("ada") == []
     with pytest.raises(LoginEndedError):
         session.create()
+
+
+def test_a_change_is_decoded_once_more_than_a_read(site, visit, monkeypatch):
+    cookie, decoded, loads = log_in(visits=1), [], JSONSerializer.loads
+    monkeypatch.setattr(JSONSerializer, "loads", lambda self, data: decoded.append(data) or loads(self, data))
+    assert visit(cookie, lambda session: session.update({"visits": session["visits"] + 1})) == ["load", "save"]
+    assert len(decoded) == 2
+
+
+@pytest.mark.parametrize("value", [{17: 2}, [(1, 2)], {"a": Counter()}])
+def test_the_serializer_json_refuses_what_it_would_change(site, value):
+    with override_settings(BATON_LOGINS=site | {"SERIALIZER": "json"}):
+        with pytest.raises(TypeError, match="JSON would change .* in the field 'cart'"):
+            log_in(cart=value)
+
+
+class Basket:
+    """Has no __eq__."""
+
+    def __init__(self):
+        self.items = {"tea", "cups"}
+
+
+def test_the_serializer_pickle_keeps_types_and_compares_them(site, visit):
+    former = log_in(cart={"17": 2})
+    with override_settings(BATON_LOGINS=site | {"SERIALIZER": "pickle"}):
+        assert visit(former, lambda session: session.update({})) == ["load", "prolong"]
+        cookie = log_in(cart={"17": 2}, basket=Basket())
+        assert visit(cookie, lambda session: session.update({})) == ["load", "prolong"]
+        assert visit(cookie, lambda session: session.update({"cart": {17: 2}})) == ["load", "save"]
+    assert SessionStore(cookie)["cart"] == {17: 2}
+
+
+def test_a_pickle_needs_its_signature_and_is_signed_again(site, visit, caplog):
+    with override_settings(BATON_LOGINS=site | {"SERIALIZER": "pickle"}):
+        cookie = log_in()
+        with override_settings(SECRET_KEY="new"):
+            assert dict(SessionStore(cookie)) == {}
+            assert "SECRET_KEY" in caplog.text
+            with override_settings(SECRET_KEY_FALLBACKS=["test"]):
+                assert visit(cookie, lambda session: session.update({})) == ["load", "save"]
+            assert SessionStore(cookie)["user"] == "ada"
+
+
+def test_a_watch_awaits_what_its_callback_returns(site):
+    async def close_at_logout():
+        session, codes = SessionStore(log_in()), asyncio.Queue()
+        session.keys()
+        watch(session, lambda: codes.put(4001))
+        end_logins("ada")
+        return await asyncio.wait_for(codes.get(), 60)
+
+    assert asyncio.run(close_at_logout()) == 4001
+
+
+def test_a_move_names_odd_logins_and_keeps_expiries(site, monkeypatch):
+    engine, skipped, written = "django.contrib.sessions.backends.cache", [], {}
+    carts = {"ada": {"17": 2}, "bob": {}, "typed": {17: 2}, "large": "x" * 900_000}
+    sessions = {user.ljust(32, "0"): FormerSession({"user": user, "cart": cart}, 60) for user, cart in carts.items()}
+    monkeypatch.setattr(Source, "list_keys", lambda *_, **__: [list(sessions)])
+    monkeypatch.setattr(Source, "read", lambda *_: sessions)
+    monkeypatch.setattr(Source, "delete", lambda _, keys: [sessions.pop(key) for key in keys])
+    monkeypatch.setattr(Source, "write", lambda _, key, data, row, left: written.update({data["user"]: left}))
+    with pytest.raises(ImproperlyConfigured, match="choose a serializer"):
+        import_logins(engine)
+    with override_settings(BATON_LOGINS=site | {"SERIALIZER": "json"}):
+        with pytest.raises(SourceError, match="'typed0…' of the user 'typed': JSON would change a key .* on_skip"):
+            import_logins(engine)
+        assert import_logins(engine, on_skip=skipped.append) == 2
+        assert [str(error).split("'")[3] for error in skipped] == ["typed", "large"]
+        with pytest.raises(SourceError, match="has served no save or logout.*clear_former"):
+            move_back(engine)
+        end_logins("bob")
+        assert move_back(engine, apply=True)[-3:] == (1, 3, 0)
+    assert list(written) == ["ada"] and 0 < written["ada"] < 120

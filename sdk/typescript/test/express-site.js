@@ -5,7 +5,7 @@ import compression from 'compression'
 import express from 'express'
 import session from 'express-session'
 import { backEnd } from '../dist/backend.js'
-import { LoginStore } from '../dist/express.js'
+import { clearFormer, LoginStore } from '../dist/express.js'
 
 const site = JSON.parse(process.env.SITE)
 const options = {
@@ -59,7 +59,10 @@ const steps = {
     await new Promise(ended => req.res.on('close', store.watch(req, ended)))
     watching--
   },
-  import: async req => (req.imported = await store.import(formerStore)),
+  cart: (req, count) => (req.session.cart = { 17: Number(count), others: [1, '1', true, null] }),
+  import: async (req, live) => (req.imported = await store.import(formerStore, { live: Boolean(live) })),
+  moveback: async (req, apply) => (req.moved = await store.moveBack(formerStore, { apply: Boolean(apply) })),
+  clear: () => clearFormer(formerStore),
   list: async (req, user) =>
     (req.logins = (await store.list(user, req)).map(l => ({ ...l, device: l.session.device }))),
   end: (_, user, id) => store.end(user, id),
@@ -77,7 +80,8 @@ express()
     }
     if (res.writableEnded) return
     const { cookie, ...fields } = req.session ?? {}
-    const body = JSON.stringify({ fields, logins: req.logins, watching, imported: req.imported })
+    if (typeof fields.cart === 'object') fields.cart = JSON.stringify(fields.cart)
+    const body = JSON.stringify({ fields, logins: req.logins, watching, imported: req.imported, moved: req.moved })
     if (req.query.do) res.end(body)
     else Readable.from([body, ' ', ' '.repeat(100_000), ' ']).pipe(res)
   })

@@ -160,3 +160,61 @@ test('an import does not guess the expiry of a session in Redis', async t => {
   const source = { all: done => done(null, { id: stored }), prefix: 'sess:' }
   await assert.rejects(store.import({ ...source, client: {} }), /cannot tell when its sessions expire/)
 })
+
+const newSession = (user, more) => ({
+  cookie: { originalMaxAge: 3_600_000, expires: new Date(Date.now() + 60_000) },
+  user,
+  ...more,
+})
+const idOf = name => name.padEnd(32, '-')
+
+test('an import names each login that it cannot copy, and goes on only with onSkip', async t => {
+  const { store } = await startSite(t)
+  const odd = { large: { text: 'x'.repeat(900_000) }, dated: { since: new Date() }, bare: { cookie: undefined } }
+  const sessions = { [idOf('ada')]: newSession('ada'), [idOf('long')]: newSession('long'.repeat(100)) }
+  for (const [name, more] of Object.entries(odd)) sessions[idOf(name)] = newSession(name, more)
+  const source = {
+    all: done => done(new SyntaxError('a session is no JSON')),
+    ids: done => done(null, [...Object.keys(sessions), idOf('broken')]),
+    get: (id, done) => (sessions[id] ? done(null, sessions[id]) : done(new SyntaxError())),
+  }
+  await assert.rejects(store.import(source), /the login "dated-…" of the user "dated": JSON would change .*onSkip/)
+  const [skipped, counts] = [[], []]
+  const onSkip = error => skipped.push(error.message.match(/"(\w+)/)[1])
+  assert.equal(await store.import(source, { onSkip, progress: count => counts.push(count) }), 1)
+  assert.deepEqual([skipped.sort(), counts], [['bare', 'broken', 'dated', 'large', 'long'], [1]])
+})
+
+test('the way back keeps the expiry, and notices a wrong store and an ignored deletion', async t => {
+  const { store } = await startSite(t)
+  const sessions = { [idOf('ada')]: newSession('ada'), [idOf('bob')]: newSession('bob') }
+  const source = {
+    all: done => done(null, sessions),
+    set: (id, session, done) => done(null, (sessions[id] = session)),
+    destroy: (_, done) => done(),
+  }
+  await store.import(source)
+  await assert.rejects(store.moveBack(source), /has served no save or logout.*clearFormer/)
+  await store.endAll('bob')
+  const wrong = { ...source, all: done => done(null, { [idOf('eve')]: newSession('eve') }) }
+  await assert.rejects(store.moveBack(wrong, { apply: true }), /no login of the former store lives on/)
+  await assert.rejects(store.moveBack(source, { apply: true }), /still has a login that was deleted/)
+  await store.moveBack({ ...source, destroy: (id, done) => done(null, delete sessions[id]) }, { apply: true })
+  assert.deepEqual(Object.keys(sessions), [idOf('ada')])
+  assert.ok(sessions[idOf('ada')].cookie.expires - Date.now() < 120_000)
+})
+
+test('a refusal without a callback is printed', async t => {
+  const { store } = await startSite(t)
+  const printed = new Promise(resolve => t.mock.method(console, 'error', resolve))
+  store.set(idOf('ada'), newSession('ada'))
+  assert.match((await printed).message, /pass set the object that get has returned/)
+})
+
+test('a changed login is parsed only for its load', async t => {
+  const { visit } = await startSite(t, { independent: ['theme'] })
+  await visit(req => Object.assign(req.session, { user: 'ada', visits: 1, theme: 'dark' }))
+  const parse = t.mock.method(JSON, 'parse')
+  assert.deepEqual((await visit(req => req.session.visits++)).sent, ['load', 'save'])
+  assert.equal(parse.mock.calls.filter(({ arguments: [text] }) => text.includes('"visits":1')).length, 1)
+})

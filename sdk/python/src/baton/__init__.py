@@ -33,7 +33,16 @@ from ._errors import (
     SessionExistsError,
     UnknownSessionError,
 )
-from ._logins import ImportedLogin, LoadedLogin, LoginOutcome, SavedLogin, UsersLogin, rotated_cookie
+from ._logins import (
+    ImportedLogin,
+    LoadedLogin,
+    LoginOutcome,
+    MatchedLogin,
+    Matches,
+    SavedLogin,
+    UsersLogin,
+    rotated_cookie,
+)
 from ._operations import MISSING, Contents, ListedSession, ListenToken, Revoked, Snapshot
 from ._pushes import Gap, Push
 from ._tickets import narrow
@@ -118,6 +127,8 @@ __all__ = [
     "LoadedLogin",
     "LoginOutcome",
     "Logins",
+    "MatchedLogin",
+    "Matches",
     "MISSING",
     "Map",
     "Member",

@@ -9,6 +9,7 @@ import time
 from base64 import b64decode, b64encode
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from datetime import datetime, timezone
+from itertools import islice
 from typing import Any, Literal, NamedTuple
 
 from ._cluster import Cluster, Operation
@@ -27,6 +28,7 @@ _WRITES = ("save", "end", "end-one", "end-all")
 # A request of an import has at most so many logins, and more bytes only if it has one login.
 _IMPORTED_LOGINS_MAX = 256
 _IMPORTED_BYTES_MAX = 256 << 10
+_IMPORT_TAG_BYTES = 16
 
 #: The most logins in one call of `check`.
 CHECKED_LOGINS_MAX = 1000
@@ -81,6 +83,29 @@ class ImportedLogin(NamedTuple):
     #: What remains of the idle timeout in seconds, or 0 for all of it.
     ttl_left: float = 0
     deadline: datetime | None = None
+
+
+class MatchedLogin(NamedTuple):
+    """A login that lives on under the cookie that a former store has."""
+
+    user: str
+    value: bytes
+    fields: dict[str, bytes]
+    #: For so many seconds the login lasts without a use. It is never 0.
+    left: float
+
+
+class Matches(NamedTuple):
+    """The result of `match`."""
+
+    #: The cluster's id.
+    cluster: str
+    #: When the site's last import began, or when it was reset.
+    imported: datetime
+    #: The number of all logins of the site that have a user.
+    users: int
+    #: Has an element for each cookie, which is None if the cookie is dead.
+    logins: list[MatchedLogin | None]
 
 
 def rotated_cookie(id: str) -> str:
@@ -224,31 +249,85 @@ class LoginOperations:
         node, response = yield from self._prepare("check", body)(self.cluster.time_limit(timeout))
         return tuple(_decode_reply(node, response)["ended"])
 
-    def import_all(self, logins: Iterable[ImportedLogin]) -> Operation[int]:
+    def import_all(
+        self,
+        logins: Iterable[ImportedLogin],
+        *,
+        live: bool = False,
+        progress: Callable[[int], object] | None = None,
+        on_refusal: Callable[[ImportedLogin, Exception], object] | None = None,
+    ) -> Operation[int]:
         """Stores the given logins for the site, and returns their number.
 
-        Logins that an earlier import has stored, and that are not among the given ones, are ended. You can repeat an import
-        after an error. It fails with `condition_failed` once the site has served a save or a logout.
+        Of those that an earlier import has stored, it sends only the ones that differ, and ends those that are not among the
+        given ones. You can repeat an import after an error. It fails with `condition_failed` once the site has served a save
+        or a logout.
+
+        live: the former store still serves. The site then serves nothing from Baton until an import without `live` has
+            succeeded, because it would undo the logouts in between.
+        progress: gets the number of logins so far, after each group.
+        on_refusal: gets each login that is too large or malformed. Unless it raises, the import goes on without that login.
         """
-        run = (yield from self._send("import", {}, None))["run"]
-        batch: Any = []
-        size = count = 0
-        for login in logins:
-            encoded = _encode_imported(login)
-            encoded_size = len(json.dumps(encoded))
-            if len(batch) == _IMPORTED_LOGINS_MAX or size + encoded_size > _IMPORTED_BYTES_MAX:
-                yield from self._send("import", {"run": run, "logins": batch}, None)
-                batch, size = [], 0
-            batch.append(encoded)
-            size += encoded_size
-            count += 1
+        begun = yield from self._send("import", {}, None)
+        confirms = begun.get("confirms", False)
+        if live and not confirms:
+            raise InvalidValueError("a live import needs a cluster whose upgrade to 0.8 is finalized")
+        step = {"run": begun["run"]} | ({"live": True} if live else {})
+
+        def store(group: Sequence[ImportedLogin]) -> Operation[int]:
+            """Returns the number of refusals. It halves a group that is too large or is refused, and so finds their causes."""
+            try:
+                if len(group) == 1 or sum(map(_size_of, group)) <= _IMPORTED_BYTES_MAX:
+                    encoded = [_describe(login, confirms) | _encode_imported(login) for login in group]
+                    yield from self._send("import", step | {"logins": encoded}, None)
+                    return 0
+            except (BatonError, InvalidValueError) as error:
+                is_refusal = isinstance(error, InvalidValueError) or error.code in ("bad_request", "request_too_large")
+                if not is_refusal or on_refusal is None:
+                    raise
+                if len(group) == 1:
+                    on_refusal(group[0], error)
+                    return 1
+            return (yield from store(group[: len(group) // 2])) + (yield from store(group[len(group) // 2 :]))
+
+        count, remaining = 0, iter(logins)
+        while group := tuple(islice(remaining, _IMPORTED_LOGINS_MAX)):
+            count += len(group)
+            if confirms:
+                confirm = [_describe(login, confirms) for login in group]
+                reply = yield from self._send("import", step | {"confirm": confirm}, None)
+                group = tuple(group[index] for index in reply.get("send", ()))
+            if group:
+                count -= yield from store(group)
+            if progress:
+                progress(count)
         if count == 0:
             raise InvalidValueError("the former store has no live logins: check its address and its prefix")
-        yield from self._send("import", {"run": run, "logins": batch}, None)
-        body = {"run": run, "finish": True}
+        body = step | {"finish": True}
         while after := (yield from self._send("import", body, None)).get("next"):
             body["after"] = after
         return count
+
+    def match(self, cookies: Sequence[str]) -> Operation[Matches]:
+        """Finds the logins that have the given cookies, for a site that goes back to its former store.
+
+        It fails unless it has a definite answer for each, and prolongs none. It fails with `condition_failed` unless the site
+        has served since its last import, because the former store may be newer then.
+        """
+        logins: Any = []
+        while True:
+            hashes = [_hash_of(cookie) for cookie in cookies[len(logins) : len(logins) + _IMPORTED_LOGINS_MAX]]
+            page = yield from self._send("match", {"hashes": hashes}, None)
+            logins += [
+                login and MatchedLogin(login.get("user", ""), *_decode_contents(login), login["left_ms"] / 1000)
+                for login in page["logins"]
+            ]
+            if len(logins) >= len(cookies):
+                return Matches(page["cluster"], _decode_time(page["imported_ms"]), page["count"], logins)
+
+    def leave(self) -> Operation[None]:
+        """Closes the site, once its former store is up to date. It then serves and matches nothing until the next import."""
+        yield from self._send("leave", {}, None)
 
     def _send(self, name: str, input: dict[str, Any], timeout: float | None) -> Operation[dict[str, Any]]:
         time_limit = None if timeout is None else self.cluster.time_limit(timeout)
@@ -280,16 +359,33 @@ def _decode_reply(node: str, response: Response) -> dict[str, Any]:
     return reply
 
 
-def _encode_imported(login: ImportedLogin) -> dict[str, Any]:
+def _describe(login: ImportedLogin, with_tag: bool) -> dict[str, Any]:
+    """Returns what both a confirmation and a stored login have."""
     return {
-        "cookie_sha256": _encode_bytes(hashlib.sha256(login.cookie.encode()).digest()),
-        "user": _check_unicode(login.user),
-        "value": _encode_bytes(login.value),
-        "fields": _encode_fields(login.fields),
+        "cookie_sha256": _hash_of(login.cookie),
         "ttl_ms": math.ceil(login.ttl * 1000),
         "ttl_left_ms": math.ceil(login.ttl_left * 1000),
         "deadline_ms": _encode_deadline(login.deadline),
-    }
+    } | ({"tag": _tag_of(login)} if with_tag else {})
+
+
+def _encode_imported(login: ImportedLogin) -> dict[str, Any]:
+    fields = _encode_fields(login.fields)
+    return {"user": _check_unicode(login.user), "value": _encode_bytes(login.value), "fields": fields}
+
+
+def _hash_of(cookie: str) -> str | None:
+    return _encode_bytes(hashlib.sha256(cookie.encode()).digest())
+
+
+def _tag_of(login: ImportedLogin) -> str | None:
+    head = json.dumps([login.user, {name: len(field) for name, field in login.fields.items()}]).encode()
+    digest = hashlib.sha256(b"".join([head, *login.fields.values(), login.value])).digest()
+    return _encode_bytes(digest[:_IMPORT_TAG_BYTES])
+
+
+def _size_of(login: ImportedLogin) -> int:
+    return len(login.user) + len(login.value) + sum(len(name) + len(field) for name, field in login.fields.items())
 
 
 def _encode_fields(fields: Mapping[str, bytes | None]) -> dict[str, str | None]:

@@ -1,6 +1,8 @@
 // The node's operations on the logins of a web server. baton-sdk/express is built on them.
 import { BatonError, type RequestOptions } from '../client.js'
 import { noRoomCodes } from '../client/codes.js'
+import { asBuffer, checkUnicode, decodeContents, encodeFields, type LoginContents, toBase64 } from './login-contents.js'
+import { type ImportedLogin, type ImportOptions, importLogins, type Matches, matchLogins } from './login-moves.js'
 import { Outage } from './outage.js'
 import type { Transport } from './transport.js'
 
@@ -9,14 +11,6 @@ import type { Transport } from './transport.js'
  * since the request loaded the login. `ended`: the login had ended already.
  */
 export type LoginOutcome = 'done' | 'refused' | 'ended'
-
-/** What a login holds. The store chooses the encodings. */
-export interface LoginContents {
-  /** The login's data as the store has encoded it, apart from `fields`. */
-  value: Uint8Array
-  /** The independent fields: values that are stored one by one, so that parallel requests keep each other's changes. */
-  fields: Map<string, Uint8Array>
-}
 
 export interface LoadedLogin extends LoginContents {
   /** Stays the same when a user's cookie is rotated, and is no secret. */
@@ -77,22 +71,8 @@ export interface NewTimeouts {
   deadlineMs?: number
 }
 
-/** A live login of a site's former store. */
-export interface ImportedLogin extends LoginContents {
-  cookie: string
-  /** `user`, `ttlMs` and `deadlineMs` are as in a save. */
-  user: string
-  ttlMs: number
-  deadlineMs: number
-  /** What remains of the idle timeout, or 0 for all of it. */
-  ttlLeftMs: number
-}
-
 /** The most logins in one `check`. */
 export const checkedLoginsMax = 1000
-/** A request of an import has at most so many logins, and more bytes only if it has one login. */
-const importedLoginsMax = 256
-const importedBytesMax = 256 << 10
 
 const sitePattern = /^[a-z0-9][a-z0-9._-]{0,62}$/
 const cookieAlphabet = 'abcdefghijklmnopqrstuvwxyz234567'
@@ -218,34 +198,26 @@ export class Logins {
   }
 
   /**
-   * Stores the given logins for the site, and returns their number. Logins that an earlier import has stored, and that
-   * are not among the given ones, are ended. You can repeat an import after an error. It fails with `condition_failed`
-   * once the site has served a save or a logout.
+   * Stores the given logins for the site, and returns their number. Of those that an earlier import has stored, it sends
+   * only the ones that differ, and ends those that are not among the given ones. You can repeat an import after an error.
+   * It fails with `condition_failed` once the site has served a save or a logout.
    */
-  async import(logins: AsyncIterable<ImportedLogin> | Iterable<ImportedLogin>): Promise<number> {
-    const { run } = await this.#send('import', {})
-    let batch: object[] = []
-    let bytes = 0
-    let count = 0
-    for await (const login of logins) {
-      const encoded = await encodeImported(login)
-      const size = Buffer.byteLength(JSON.stringify(encoded))
-      if (batch.length === importedLoginsMax || bytes + size > importedBytesMax) {
-        await this.#send('import', { run, logins: batch })
-        batch = []
-        bytes = 0
-      }
-      batch.push(encoded)
-      bytes += size
-      count++
-    }
-    if (count === 0) throw new Error('the former store has no live logins: check its address and its prefix')
-    await this.#send('import', { run, logins: batch })
-    let after: string | undefined
-    do {
-      after = (await this.#send('import', { run, finish: true, after })).next
-    } while (after)
-    return count
+  import(logins: AsyncIterable<ImportedLogin> | Iterable<ImportedLogin>, options: ImportOptions = {}): Promise<number> {
+    return importLogins(step => this.#send('import', step), logins, options)
+  }
+
+  /**
+   * Finds the logins that have the given cookies, for a site that goes back to its former store. It fails unless it has a
+   * definite answer for each, and prolongs none. It fails with `condition_failed` unless the site has served since its last
+   * import, because the former store may be newer then.
+   */
+  match(cookies: readonly string[]): Promise<Matches> {
+    return matchLogins(body => this.#send('match', body), cookies)
+  }
+
+  /** Closes the site, once its former store is up to date. It then serves and matches nothing until the next import. */
+  async leave(): Promise<void> {
+    await this.#send('leave', {})
   }
 
   async #send(operation: string, input: object, options: RequestOptions = {}): Promise<any> {
@@ -281,45 +253,6 @@ function decodeReply({ body }: { body: Uint8Array }): any {
     // The error below says what to do.
   }
   throw new BatonError('bad_response', "the response is not Baton's: check the URLs of the nodes")
-}
-
-function encodeFields(fields: Map<string, Uint8Array | null> = new Map()): Record<string, string | null> {
-  return Object.fromEntries([...fields].map(([name, bytes]) => [checkUnicode(name), bytes && toBase64(bytes)]))
-}
-
-async function encodeImported(login: ImportedLogin): Promise<object> {
-  const hash = await crypto.subtle.digest('SHA-256', Buffer.from(login.cookie))
-  return {
-    cookie_sha256: toBase64(new Uint8Array(hash)),
-    user: checkUnicode(login.user),
-    value: toBase64(login.value),
-    fields: encodeFields(login.fields),
-    ttl_ms: login.ttlMs,
-    ttl_left_ms: login.ttlLeftMs,
-    deadline_ms: login.deadlineMs,
-  }
-}
-
-function decodeContents(reply: { value?: string; fields?: Record<string, string> }): LoginContents {
-  const fields = new Map<string, Uint8Array>()
-  for (const [name, text] of Object.entries(reply.fields ?? {})) fields.set(name, Buffer.from(text, 'base64'))
-  return { value: Buffer.from(reply.value ?? '', 'base64'), fields }
-}
-
-/** Returns a Buffer with the same memory. */
-export function asBuffer(bytes: Uint8Array): Buffer {
-  return Buffer.isBuffer(bytes) ? bytes : Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length)
-}
-
-function toBase64(bytes: Uint8Array): string {
-  return asBuffer(bytes).toString('base64')
-}
-
-/** The node would replace each unpaired surrogate by the same character, and so take two names for one. */
-function checkUnicode(name: string): string {
-  if (/\p{Surrogate}/u.test(name))
-    throw new TypeError(`${JSON.stringify(name)} is not valid Unicode: remove its unpaired surrogates`)
-  return name
 }
 
 function checkUser(user: string): string {

@@ -1,7 +1,7 @@
 // Converts between a session of express-session and what a login holds.
 import type { SessionData } from 'express-session'
 import type { LoginContents } from '../backend.js'
-import { asBuffer } from '../backend/logins.js'
+import { asBuffer } from '../backend/login-contents.js'
 import { isIndependent, type LoginStoreOptions } from './options.js'
 
 /** A hundred years. */
@@ -64,12 +64,23 @@ function merge({ value, fields }: Pick<Contents, 'value' | 'fields'>): any {
 
 /** Reports whether two logins have equal fields, even if a deploy has changed which of them are independent. */
 export function haveSameFields(a: Contents, b: Contents): boolean {
-  return toSortedJSON(merge(a)) === toSortedJSON(merge(b))
+  const names = [...a.fields.keys(), ...b.fields.keys()]
+  const mayBeInValue = (name: string) => [a, b].some(({ value }) => value.includes(`${JSON.stringify(name)}:`))
+  if (names.some(mayBeInValue)) return toSortedJSON(merge(a)) === toSortedJSON(merge(b))
+  return names.every(name => a.fields.get(name) === b.fields.get(name)) && isSame(a.value, b.value)
 }
 
 /** Reports whether two values of logins have equal fields. */
 export function isSame(a: string, b: string): boolean {
-  return a === b || (a.length === b.length && toSortedJSON(JSON.parse(a)) === toSortedJSON(JSON.parse(b)))
+  return a === b || (mayBeReordered(a, b) && toSortedJSON(JSON.parse(a)) === toSortedJSON(JSON.parse(b)))
+}
+
+/** Another order of the fields leaves the same characters. So their sum shows nearly all changes, without parsing. */
+function mayBeReordered(a: string, b: string): boolean {
+  if (a.length !== b.length) return false
+  let difference = 0
+  for (let i = 0; i < a.length; i++) difference += a.charCodeAt(i) - b.charCodeAt(i)
+  return difference === 0
 }
 
 /** The order of a session's fields does not matter, but the order within each does. */

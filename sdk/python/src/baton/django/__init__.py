@@ -7,8 +7,8 @@ BATON_LOGINS = {"SITE": "shop"}
 A request that has not changed its login stores nothing, and one that has loaded a login before a logout cannot bring it back.
 """
 
-from collections.abc import Callable, Iterator
-from datetime import datetime, timezone
+from collections.abc import Callable
+from datetime import datetime
 from typing import Any, NamedTuple
 
 from asgiref.sync import sync_to_async
@@ -17,30 +17,32 @@ from django.contrib.sessions import middleware  # type: ignore[import-untyped]
 from django.contrib.sessions.backends.base import VALID_KEY_CHARS, CreateError, SessionBase  # type: ignore[import-untyped]
 from django.utils.crypto import get_random_string  # type: ignore[import-untyped]
 
-from baton import ImportedLogin, rotated_cookie
+from baton import rotated_cookie
 
-from ._contents import Contents, decode, encode
+from ._contents import Contents, decode, encode, ttl_options
 from ._login import Login, LoginEndedError
+from ._moves import MoveBackReport, clear_former, import_logins, move_back
+from ._serializer import Serializer
 from ._settings import load_options
-from ._sources import SourceError, read_sessions
+from ._sources import SourceError
 from ._table import refuse_queries
 from ._watcher import add_watch
 
 __all__ = [
     "ListedLogin",
     "LoginEndedError",
+    "MoveBackReport",
     "SessionMiddleware",
     "SessionStore",
     "SourceError",
+    "clear_former",
     "end_login",
     "end_logins",
     "import_logins",
     "list_logins",
+    "move_back",
     "watch",
 ]
-
-# A hundred years, in seconds.
-_TTL_MAX = 3_155_760_000
 
 
 class SessionStore(SessionBase):  # type: ignore[misc]
@@ -50,7 +52,7 @@ class SessionStore(SessionBase):  # type: ignore[misc]
 
     def __init__(self, session_key: str | None = None) -> None:
         super().__init__(session_key)
-        self._login = Login(self.serializer())
+        self._login = Login(Serializer(self.serializer()))
         #: The middleware is saving the session, and not the application.
         self._is_responding = False
         #: Another request has ended or taken over the login, and may have given the browser a newer cookie.
@@ -66,7 +68,7 @@ class SessionStore(SessionBase):  # type: ignore[misc]
         if self._login.cookie != self.session_key or not hasattr(self, "_session_cache"):
             self._login.adopt(self.session_key, loaded.id, Contents(loaded.user, loaded.value, loaded.fields))
             self._login.loaded_ttl = loaded.ttl
-        return decode(self.serializer(), loaded.value, loaded.fields)
+        return decode(self._login.serializer, loaded.value, loaded.fields)
 
     def exists(self, session_key: str | None) -> bool:
         return session_key is not None and load_options().logins.load(session_key) is not None
@@ -122,11 +124,13 @@ class SessionStore(SessionBase):  # type: ignore[misc]
         return bool(self._login.cookie)
 
     def _store(self, cookie: str, data: dict[str, Any]) -> None:
-        next = encode(load_options(), self.serializer(), data)
+        next = encode(load_options(), self._login.serializer, data)
         had_user = self._login.known.user != ""
         is_new = cookie != self._login.cookie
         try:
-            is_stored = self._login.save(cookie, next, self._ttl_options(data), is_explicit=not self._is_responding)
+            is_stored = self._login.save(
+                cookie, data, next, ttl_options(self, data), is_explicit=not self._is_responding
+            )
         except LoginEndedError:
             self._is_outdated = True
             raise
@@ -135,15 +139,6 @@ class SessionStore(SessionBase):  # type: ignore[misc]
             self._is_outdated = not is_stored
         if not is_stored and (next.user or not had_user):  # only a logout has data of its own
             self._session_cache: dict[str, Any] = {}
-
-    def _ttl_options(self, data: dict[str, Any]) -> dict[str, Any]:
-        """Returns the arguments of Logins.save for the session's expiry."""
-        expiry = data.get("_session_expiry")
-        age = self.get_expiry_age(expiry=expiry)
-        options = {"exact_ttl": not settings.SESSION_SAVE_EVERY_REQUEST}
-        if age > 0 and not isinstance(expiry, (str, datetime)):
-            return options | {"ttl": min(age, _TTL_MAX)}
-        return options | {"deadline": self.get_expiry_date(expiry=expiry).astimezone(timezone.utc)}
 
 
 def _first_cookie() -> str:
@@ -188,7 +183,7 @@ class ListedLogin(NamedTuple):
 def list_logins(user: Any, current: SessionStore | None = None) -> list[ListedLogin]:
     """Returns the logins of a user, without prolonging them. `user` is a model with a `pk`, or what USER returns."""
     current_id = _login_of(current).id
-    serializer = SessionStore().serializer()
+    serializer = SessionStore()._login.serializer
     return [
         ListedLogin(id, decode(serializer, value, fields), id == current_id, user_since, last_used)
         for id, value, fields, user_since, last_used in load_options().logins.list(_name_of(user))
@@ -220,9 +215,9 @@ def end_logins(user: Any, *, keep: SessionStore | None = None) -> int:
 def watch(session: SessionStore, on_end: Callable[[], object]) -> Callable[[], None]:
     """Calls `on_end` once, within five seconds after a session's login has ended, or has got another cookie or user.
 
-    Use it to close a WebSocket or an event stream, and call the returned function when that has closed. A coroutine function
-    runs in the event loop that has called `watch`, and any other function in a thread of Baton's. An outage of the cluster
-    does not call `on_end`. Watching does not prolong the login.
+    Use it to close a WebSocket or an event stream, and call the returned function when that has closed. `on_end` is called
+    in a thread of Baton's. If it returns a coroutine, that runs in the event loop that has called `watch`. An outage of the
+    cluster does not call `on_end`. Watching does not prolong the login.
 
     `watch` does not block, so the session must be loaded, as it is once you have looked at the user. Otherwise it raises
     ValueError. If the session has no stored login, there is nothing to watch.
@@ -231,26 +226,6 @@ def watch(session: SessionStore, on_end: Callable[[], object]) -> Callable[[], N
     if not login.cookie and session.session_key:
         raise ValueError("load the session before you watch it, for example by looking at its user")
     return add_watch(login.cookie, login.known.user, on_end) if login.cookie else lambda: None
-
-
-def import_logins(engine: str, *, skip_unreadable: bool = False) -> int:
-    """Copies the live logins of your former SESSION_ENGINE, with their cookies and expiries, and returns their number.
-
-    `engine` keeps its sessions in a database, or in one Redis server. Stop your site before, and start it with baton.django
-    afterwards. You can repeat an import until the site has served a save or a logout.
-
-    It raises SourceError if it cannot read all sessions. With `skip_unreadable`, it leaves out the rows that Django would take
-    for empty sessions too, such as those that a former SECRET_KEY has signed.
-    """
-    options, store = load_options(), SessionStore()
-
-    def convert() -> Iterator[ImportedLogin]:
-        for cookie, data, seconds_left in read_sessions(engine, skip_unreadable):
-            timeouts = store._ttl_options(data)
-            contents = encode(options, store.serializer(), data)
-            yield ImportedLogin(cookie, *contents, timeouts.get("ttl", 0), seconds_left, timeouts.get("deadline"))
-
-    return options.logins.import_all(convert())
 
 
 def _login_of(session: SessionStore | None) -> Login:

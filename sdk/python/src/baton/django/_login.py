@@ -9,7 +9,8 @@ from django.contrib.sessions.exceptions import SessionInterrupted  # type: ignor
 
 from baton import Logins
 
-from ._contents import Contents, have_same_fields, is_same
+from ._contents import Changes, Contents, find_changes
+from ._serializer import Serializer
 from ._settings import load_options
 
 _NOTHING = Contents("", b"", {})
@@ -25,8 +26,8 @@ class LoginEndedError(UpdateError, SessionInterrupted):  # type: ignore[misc]
 
 
 class Login:
-    def __init__(self, serializer: Any) -> None:
-        self._serializer = serializer
+    def __init__(self, serializer: Serializer) -> None:
+        self.serializer = serializer
         #: What the request has loaded or last stored. The cookie is empty if there is nothing.
         self.cookie, self.id, self.known = "", "", _NOTHING
         #: The idle timeout that the request has loaded, in seconds.
@@ -66,29 +67,36 @@ class Login:
             self.end(None)
             raise LoginEndedError
 
-    def save(self, cookie: str, next: Contents, ttl_options: dict[str, Any], *, is_explicit: bool) -> bool:
+    def save(
+        self, cookie: str, data: dict[str, Any], next: Contents, ttl_options: dict[str, Any], *, is_explicit: bool
+    ) -> bool:
         """Stores a login under a cookie, which may be new. Unless the save is explicit, it stores only what has changed.
 
-        If the login has ended, it raises LoginEndedError, or returns False if the request has lost nothing.
+        `next` is the encoding of `data`. If the login has ended, it raises LoginEndedError, or returns False if the request
+        has lost nothing.
         """
         if self._is_outlived and next.user:
             raise LoginEndedError
         replaces_all = cookie != self.cookie or next.user != self.known.user
-        has_changes = replaces_all or not (next == self.known or have_same_fields(self._serializer, self.known, next))
-        if not (has_changes or is_explicit):
+        changes = (
+            Changes(True, True, {**next.fields})
+            if replaces_all
+            else find_changes(self.serializer, self.known, next, data)
+        )
+        if not (changes.exist or is_explicit):
             if self._logins.prolong(cookie, loaded_ttl=self.loaded_ttl, ttl=ttl_options.get("ttl", 0)):
                 return True
             self.forget(has_ended_elsewhere=True)
             return False
 
-        has_value = replaces_all or is_explicit or not is_same(self._serializer, self.known.value, next.value)
+        has_value = changes.has_value or is_explicit
         outcome, id = self._logins.save(
             cookie=self.cookie,
             loaded_user=self.known.user,
             new_cookie="" if cookie == self.cookie else cookie,
             user=next.user,
             value=next.value if has_value else None,
-            fields=next.fields if replaces_all else self._changed_fields(next),
+            fields=changes.fields,
             **(ttl_options if has_value else {"exact_ttl": ttl_options["exact_ttl"]}),
         )
         if outcome == "done":
@@ -97,7 +105,7 @@ class Login:
         if not self.cookie:
             raise CreateError
         is_repeated_logout = outcome == "ended" and self.known.user and not next.user
-        if has_changes and not is_repeated_logout:
+        if changes.exist and not is_repeated_logout:
             raise LoginEndedError
         self.forget(has_ended_elsewhere=True)
         return False
@@ -111,11 +119,3 @@ class Login:
             raise LoginEndedError
         self.forget(has_ended_elsewhere=outcome == "ended")
         self._logout = None
-
-    def _changed_fields(self, next: Contents) -> dict[str, bytes | None]:
-        known = self.known.fields
-        changed: dict[str, bytes | None] = dict.fromkeys(known.keys() - next.fields.keys())
-        for name, field in next.fields.items():
-            if not is_same(self._serializer, known.get(name), field):
-                changed[name] = field
-        return changed

@@ -11,7 +11,7 @@ from django.core.signals import setting_changed  # type: ignore[import-untyped]
 
 from baton import BackEnd, Logins
 
-_NAMES = ("SITE", "USER", "INDEPENDENT", "CLIENT")
+_NAMES = ("SITE", "USER", "INDEPENDENT", "CLIENT", "SERIALIZER")
 # These fields are valid only together with the others.
 _DEPENDENT = ("_auth_user_id", "_auth_user_backend", "_auth_user_hash", "_session_expiry")
 
@@ -21,6 +21,9 @@ class Options(NamedTuple):
     user: Callable[[dict[str, Any]], Any]
     independent_names: frozenset[str]
     independent_prefixes: tuple[str, ...]
+    site: str
+    #: Is "json", "pickle", or None if the site has not chosen.
+    serializer: str | None
 
     def is_independent(self, name: Any) -> bool:
         return isinstance(name, str) and (name in self.independent_names or name.startswith(self.independent_prefixes))
@@ -49,11 +52,13 @@ def load_options() -> Options:
         'set INDEPENDENT to a list of names and prefixes, such as ["theme", "tab:*"]',
     )
     _require(isinstance(given.get("CLIENT"), BackEnd | None), "set CLIENT to a baton.BackEnd")
+    _require(given.get("SERIALIZER") in (None, "json", "pickle"), 'set SERIALIZER to "json" or "pickle"')
     try:
         logins = (given.get("CLIENT") or BackEnd()).logins(given["SITE"])
     except ValueError as error:
         raise ImproperlyConfigured(f"BATON_LOGINS: {error}") from error
-    options = Options(logins, user, frozenset(entries), tuple(entry[:-1] for entry in entries if entry.endswith("*")))
+    prefixes = tuple(entry[:-1] for entry in entries if entry.endswith("*"))
+    options = Options(logins, user, frozenset(entries), prefixes, given["SITE"], given.get("SERIALIZER"))
     for name in _DEPENDENT:
         _require(not options.is_independent(name), f"remove the entry of INDEPENDENT that matches {name}")
     return options

@@ -6,7 +6,7 @@ import logging
 import os
 import threading
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 from typing import Any
 
@@ -92,13 +92,32 @@ if hasattr(os, "register_at_fork"):
 
 def add_watch(cookie: str, user: str, on_end: Callable[[], Any]) -> Callable[[], None]:
     """Returns the function that removes the watch."""
-    watch = _Watch(cookie, user, on_end)
-    if inspect.iscoroutinefunction(on_end):
+    try:
         loop = asyncio.get_running_loop()
-        watch.on_end = lambda: asyncio.run_coroutine_threadsafe(on_end(), loop)
+    except RuntimeError:
+        if inspect.iscoroutinefunction(on_end):
+            raise
+        loop = None
+
+    def end() -> None:
+        if not inspect.isawaitable(result := on_end()):
+            return
+        if loop:
+            asyncio.run_coroutine_threadsafe(_await_callback(result), loop)
+        else:
+            asyncio.run(_await_callback(result))
+
+    watch = _Watch(cookie, user, end)
     _watcher.add(watch)
 
     def stop() -> None:
         _watcher.remove(watch)
 
     return stop
+
+
+async def _await_callback(result: Awaitable[object]) -> None:
+    try:
+        await result
+    except Exception:
+        _log.exception("the callback of a watched login has failed")

@@ -1,0 +1,97 @@
+// Brings a site's former store up to date, so that the site can go back to it.
+import type { Logins, MatchedLogin } from '../backend.js'
+import { decode, toJSON } from './contents.js'
+import { findUser } from './import.js'
+import type { LoginStoreOptions } from './options.js'
+import {
+  destroySession,
+  type Entry,
+  listGroups,
+  type MoveOptions,
+  printProgress,
+  setSession,
+  type Source,
+} from './source.js'
+
+export interface MoveBackOptions extends MoveOptions {
+  /** Changes the former store. Without it, `moveBack` only counts. */
+  apply?: boolean
+}
+
+export interface MoveBackReport {
+  /** `cluster`, `site` and `imported`, which is the time of the site's last import, show whether this is the right site. */
+  cluster: string
+  site: string
+  imported: Date
+  /** `kept` and `deleted` count the logins of the former store. `lost` counts the users' logins that only Baton has. */
+  kept: number
+  deleted: number
+  lost: number
+}
+
+type Visit = (id: string, login: MatchedLogin | undefined) => unknown
+
+export async function moveBack(
+  source: Source,
+  logins: Logins,
+  options: LoginStoreOptions,
+  { apply, progress = printProgress() }: MoveBackOptions,
+): Promise<MoveBackReport> {
+  /** A stored cookie never gets another user, because the former store may have had a logout since the import. */
+  const livesOn = ([, session]: Entry, login?: MatchedLogin) => login && login.user === findUser(options, session)
+
+  /** Calls `visit` for each session of the former store, with its login if that is to be kept. */
+  async function walk(visit?: Visit): Promise<MoveBackReport> {
+    const report = { cluster: '', site: options.site, imported: new Date(0), kept: 0, deleted: 0, lost: 0 }
+    let keptUsers = 0
+    for await (const group of listGroups(source)) {
+      const { cluster, imported, users, logins: matched } = await logins.match(group.map(([id]) => id))
+      const kept = group.map((entry, index) => (livesOn(entry, matched[index]) ? matched[index] : undefined))
+      await Promise.all(group.map(async ([id], index) => visit?.(id, kept[index])))
+      for (const login of kept) report[login ? 'kept' : 'deleted']++
+      keptUsers += kept.filter(login => login?.user).length
+      Object.assign(report, { cluster, imported, lost: Math.max(users - keptUsers, 0) })
+      progress(report.kept + report.deleted)
+    }
+    return report
+  }
+
+  const counted = await walk().catch(refuse)
+  if (counted.kept === 0)
+    refuse(
+      new Error(
+        "no login of the former store lives on in Baton: check the site, the cluster, and the store's address and prefix",
+      ),
+    )
+  if (!apply) return counted
+
+  const deleted = new Set<string>()
+  const report = await walk((id, login) => {
+    if (login) return setSession(source, id, decode(toJSON(login)), login.leftMs)
+    deleted.add(id)
+    return destroySession(source, id)
+  })
+  // This finds a store that ignores errors, and the logouts at a web server that has not stopped in time.
+  await walk((id, login) => {
+    if (deleted.has(id))
+      throw new Error('the former store still has a login that was deleted: stop all web servers, and repeat the call')
+    return login ?? destroySession(source, id)
+  })
+  await logins.leave()
+  return report
+}
+
+/**
+ * Deletes all sessions of a former store, and returns their number. Use it before your site goes back to that store without
+ * `moveBack`. It needs no cluster.
+ */
+export async function clearFormer(source: Source): Promise<number> {
+  let count = 0
+  for await (const group of listGroups(source))
+    count += (await Promise.all(group.map(([id]) => destroySession(source, id)))).length
+  return count
+}
+
+function refuse(cause: Error): never {
+  throw new Error(`${cause.message}. If you cannot move back, clearFormer lets all users log in again`, { cause })
+}
