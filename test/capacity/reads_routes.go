@@ -217,9 +217,7 @@ func (t *readFlood) dialRedis(ctx context.Context, node int) (*resp.Conn, error)
 		return nil, err
 	}
 	context.AfterFunc(ctx, func() { _ = raw.Close() })
-	c := resp.NewConn(raw)
-	_, err = c.Do("AUTH", t.token)
-	return c, err
+	return resp.NewConn(raw), nil
 }
 
 func (t *readFlood) overRedis(ctx context.Context, node int) (_ readFunc, err error) {
