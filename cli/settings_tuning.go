@@ -128,11 +128,9 @@ func parseUserRate(text string) (int64, error) {
 }
 
 func parseSwitch(text string) (*bool, error) {
-	switch text {
-	case "on", "true":
-		return new(true), nil
-	case "off", "false":
-		return new(false), nil
+	isOn, err := input.Bool(text)
+	if err != nil {
+		return nil, errors.New("want on or off")
 	}
-	return nil, errors.New("want on or off")
+	return &isOn, nil
 }

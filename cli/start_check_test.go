@@ -1,21 +1,22 @@
 package cli
 
 import (
-	"encoding/binary"
 	"fmt"
 	"maps"
 	"math/rand/v2"
 	"os"
 	"path/filepath"
+	"reflect"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 	"testing"
-	"unicode/utf16"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/backup"
 	"github.com/baton-cluster/baton/cluster/datadir"
 	"github.com/baton-cluster/baton/test/rig"
@@ -31,13 +32,6 @@ func (m machine) check(t *testing.T, args ...string) (map[string]string, result)
 		}
 	}
 	return values, r
-}
-
-// savedForms returns a text file as different editors save it.
-func savedForms(text string) [][]byte {
-	crlf := strings.ReplaceAll(text, "\n", "\r\n")
-	wide, _ := binary.Append(nil, binary.LittleEndian, utf16.Encode([]rune("\ufeff"+crlf)))
-	return [][]byte{[]byte(text), []byte(strings.TrimSpace(text)), []byte(crlf), []byte("\ufeff" + text), wide}
 }
 
 func writeFile(t *testing.T, content []byte) string {
@@ -98,13 +92,74 @@ func TestFlagsMeanTheSameEverywhere(t *testing.T) {
 				with[envName(f.Name)] = text
 				compare("the variable "+text, with)
 			}
-			files := savedForms(fmt.Sprintf("# a comment\n%s: %s\n", f.Name, form))
+			files := rig.SavedForms(fmt.Sprintf("# a comment\n%s: %s\n", f.Name, form))
 			files = append(files[i%len(files):], fmt.Appendf(nil, "---\n%s: %q\n", strings.ReplaceAll(f.Name, "-", "_"), form))
 			for _, file := range files {
 				compare(fmt.Sprintf("the file %q", file), m, "--config", writeFile(t, file))
 			}
 		}
 	})
+}
+
+// Each setting that the help lists has the same value in each of its forms and places.
+func TestSettingsMeanTheSameEverywhere(t *testing.T) {
+	t.Parallel()
+	_, key, err := backup.GenerateKey()
+	rig.Must(t, err)
+	size, duration := []string{"2GiB", "2 GiB", "2gib", "2Gi", "2048MiB"}, []string{"36h0m0s", "36h", "1d12h", "2160m"}
+	number, off, text := []string{"10", "010"}, []string{"off", "Off", "false", "no", "0"}, []string{"010"}
+	forms := map[string][]string{
+		"disk-budget": size, "redis-budget": size, "session-items": size, "identity-bytes": size, "address-bytes": size, "user-rate": size,
+		"lease": {"1s", "1000ms"}, "backup-interval": {"1m", "60s"}, "erase-within": duration, "replace-dead-after": duration,
+		"sleep-after": duration, "handler-timeout": duration, "backup-retain": duration,
+		"identity-sessions": number, "target-voters": number, "spread": off, "confirmed-reads": off,
+		"auth-issuer": text, "auth-user-claim": text, "backup-region": text, "backup-sse-key": text, "backup-sse": {"aws:kms"},
+		"auth": {"https://login.example.com/keys?a=b"}, "backup-endpoint": {"https://store:9000"}, "backup-to": {"/backups/my shop"},
+		"auth-audience":     {"shop,blog", "[shop, blog]"},
+		"web-origins":       {"https://a,https://b", "https://a https://b", "HTTPS://A:443/, https://b"},
+		"trusted-proxies":   {"10.0.0.0/8,::1", "10.0.0.0/8 ::1", "10.0.0.0/8, ::1,"},
+		"backup-encrypt-to": {key + "," + key, key + " " + key, key + ", " + key},
+	}
+	understand := func(name string, m machine, args ...string) (c settingsChange) {
+		values, r := m.check(t, args...)
+		if r.code != exitOK {
+			t.Fatalf("%s in %v %q: %+v", name, m, args, r)
+		}
+		c, err := parseSettings([]string{name + "=" + values["set "+name]}, admin.Limits{})
+		rig.Must(t, err)
+		return c
+	}
+	base := machine{"XDG_STATE_HOME": t.TempDir(), "BATON_JOIN": "a:1"}
+	for _, match := range regexp.MustCompile(`(?m)^  ([a-z-]+) `).FindAllStringSubmatch(accessHelp+limitsHelp+tuningHelp+backupPolicyHelp, -1) {
+		name := match[1]
+		if len(forms[name]) == 0 {
+			t.Fatalf("the setting %s has no forms here", name)
+		}
+		var beside []string // a target is refused without a choice of keys
+		if name == "backup-to" {
+			beside = []string{"backup-encrypt-to=none"}
+		}
+		want := understand(name, base, "--set", strings.Join(append(beside, name+"="+forms[name][0]), ","))
+		for i, form := range forms[name] {
+			compare := func(m machine, args ...string) {
+				if got := understand(name, m, args...); !reflect.DeepEqual(got, want) {
+					t.Errorf("%s=%s in %v %q gives %+v, want %+v", name, form, m, args, got, want)
+				}
+			}
+			for _, value := range []string{form, " " + form + "\r", strconv.Quote(form), "'" + form + "'"} {
+				all, m := strings.Join(append(beside, name+"="+value), " "), maps.Clone(base)
+				compare(m, "--set", all)
+				m["BATON_SET"] = all
+				compare(m)
+			}
+			file := "set:\n"
+			for _, line := range append(beside, name+"="+form) {
+				file += "  - " + line + "\n"
+			}
+			files := rig.SavedForms(file)
+			compare(base, "--config", writeFile(t, files[i%len(files)]))
+		}
+	}
 }
 
 func TestSettingsMeanTheSameWithEachSeparator(t *testing.T) {
@@ -157,7 +212,7 @@ func TestNoKeyOfAFileIsLost(t *testing.T) {
 	t.Parallel()
 	const first = "-----BEGIN PUBLIC KEY-----\nMCowBQYDK2VwAyEA11qYAYKxCrfVS/7TyWQHOg7hcvPapiMlrwIaaPcHURo=\n-----END PUBLIC KEY-----\n"
 	m := machine{"XDG_STATE_HOME": t.TempDir(), "BATON_INIT": "true"}
-	for _, file := range slices.Concat(savedForms(first+first), savedForms(first+"  "+strings.ReplaceAll(first, "\n", " \n  "))) {
+	for _, file := range slices.Concat(rig.SavedForms(first+first), rig.SavedForms(first+"  "+strings.ReplaceAll(first, "\n", " \n  "))) {
 		if got, r := m.check(t, "--set", "auth="+writeFile(t, file)); got["set auth"] != first+first {
 			t.Errorf("%q gives %+v", file, r)
 		}
@@ -166,7 +221,7 @@ func TestNoKeyOfAFileIsLost(t *testing.T) {
 
 	private, _, err := backup.GenerateKey()
 	rig.Must(t, err)
-	for _, file := range savedForms("# a comment\n  " + private + " \n") {
+	for _, file := range rig.SavedForms("# a comment\n  " + private + " \n") {
 		if keys, err := readBackupKeys(writeFile(t, file)); len(keys) != 1 {
 			t.Errorf("%q gives %v", file, err)
 		}

@@ -3,7 +3,7 @@
 
 # The search is first, because it is the likeliest to fail.
 SOAK := search sim-rows test-redis test-disk matrix explore
-SOAK += test-logins test-paths test-upgrade mutants mutants-jepsen mutants-sdk
+SOAK += test-logins test-paths test-addresses test-upgrade mutants mutants-jepsen mutants-sdk
 
 # These repeat the tests of make check at full length.
 EXTENDED := test-long race-others sim-scenes sim-tables fuzz-all
@@ -17,6 +17,7 @@ race-others.needs = cc
 search.needs = git node python3
 mutants-jepsen.needs = node
 test-disk.needs = mounts
+test-addresses.needs = linux mounts ip
 test-upgrade.needs = git node npm python3
 test-dashboard.needs = openssl
 test-install.needs = root ip

@@ -41,6 +41,14 @@ func (q nodeQuery) serve(ctx context.Context) (*wire.CallResp, error) {
 }
 
 func (q nodeQuery) bindAndRun(ctx context.Context) (*wire.CallResp, error) {
+	var reservation replyReservation
+	if x := q.req.external; x != nil {
+		reservation = q.w.replyRooms.reserve(ctx, x.caller.Key(), q.req.method, q.w.cfg.Clock.Now())
+		defer reservation.release()
+		if ctx.Err() != nil {
+			return nil, errRetry
+		}
+	}
 	if !q.reserveMemory() {
 		q.w.renewals.noteUse(q.sum)
 		return nil, errNoMemory
@@ -53,6 +61,7 @@ func (q nodeQuery) bindAndRun(ctx context.Context) (*wire.CallResp, error) {
 	if err != nil {
 		return nil, err
 	}
+	reservation.observe(len(resp.GetReplies()[0].GetPayload()), q.w.cfg.Clock.Now())
 	if !q.confirm(ctx, rd) {
 		return nil, errNotOwner
 	}

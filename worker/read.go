@@ -43,6 +43,7 @@ type read struct {
 	isFollowed bool
 	// lacksAnswer is set if the handler has not run because the authorization hook has failed.
 	lacksAnswer bool
+	reservation replyReservation
 	resp        wire.Response
 	// kind and frame wrap resp for sending. They are stored here to save allocations.
 	kind  wire.ServerFrame_Response
@@ -161,6 +162,7 @@ func (rd *read) bind(w *Worker, c contents, fence handler.Fence) {
 func (rd *read) removeFromPending() {
 	rd.att.pendingQueries--
 	rd.att.release(rd.req)
+	rd.reservation.release()
 	if rd.att.queries[rd.req.seq] == rd.req {
 		delete(rd.att.queries, rd.req.seq)
 	}
@@ -189,7 +191,11 @@ func (s *session) startReadyQueries(q *queue) {
 // runAndRespond runs a query's handler and sends the response: at once if the worker's lease proves that the result is
 // current, and otherwise after the leader has confirmed this owner. The session's mutex is not held.
 func (rd *read) runAndRespond() {
-	clock := rd.s.w.cfg.Clock
+	w := rd.s.w
+	clock := w.cfg.Clock
+	if !w.app.Method(rd.req.method).Quick { // a quick query runs on its stream's goroutine, so only one at a time
+		rd.reservation = w.replyRooms.reserve(w.ctx, rd.att.grant.Key(), rd.req.method, clock.Now())
+	}
 	began := clock.Now()
 	payload, err := rd.runHandler()
 	rd.req.caller.markHandlerReturned(0)
@@ -208,6 +214,7 @@ func (rd *read) runAndRespond() {
 	}
 	rd.resp.Payload, rd.resp.Code, rd.resp.Message = rd.outcome(payload, err)
 	took := clock.Now() - began
+	rd.reservation.observe(len(rd.resp.Payload), began+took)
 	rd.recordRun(took, rd.resp.Payload, rd.resp.Code)
 	if !rd.respondUnderLease(took) {
 		rd.s.w.markers.addQuery(rd)

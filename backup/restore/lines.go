@@ -13,6 +13,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/baton-cluster/baton/internal/api"
+	"github.com/baton-cluster/baton/internal/input"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/store/state"
 )
@@ -45,7 +46,7 @@ type Input struct {
 // It reads all input first, and fails with BAD_REQUEST and the numbers of the bad lines if there are any. The cluster
 // checks its limits later. The caller closes the result.
 func ReadLines(r io.Reader, defaults Defaults, progress func(sessions int)) (*Extract, Input, error) {
-	p := &parser{in: lineReader{in: bufio.NewReader(r), atLineStart: true}, defaults: defaults}
+	p := &parser{in: lineReader{in: bufio.NewReader(input.TextReader(r)), atLineStart: true}, defaults: defaults}
 	x, err := collect(nil, func(c *collector) error {
 		c.beginFile(0)
 		c.saved.SnapshotTime = state.SnapshotTime{LogUS: 1, UnixUS: 1} // log time is Unix time

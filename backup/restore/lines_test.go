@@ -50,6 +50,32 @@ func TestLinesAreReadAsTheyWereExported(t *testing.T) {
 	}
 }
 
+func TestLinesMeanTheSameHoweverTheyWereSaved(t *testing.T) {
+	want := lineWith("a", `{"kind":"key","key":"Zoë","text":"茶\r\n🍵"}`) + lineWith("b") + `{"complete":true,"sessions":2}` + "\n"
+	files := append(rig.SavedForms(want), rig.SavedForms("\n"+strings.NewReplacer("\n", " \n\n  ", `":`, `": `).Replace(want))...)
+	for _, file := range files {
+		x, input, err := readText(string(file), Defaults{})
+		if err != nil {
+			t.Fatalf("%q: %v", file, err)
+		}
+		var got strings.Builder
+		_, err = x.ExportAll(&got)
+		x.Close()
+		if err != nil || got.String() != want || input != (Input{Sessions: 2}) {
+			t.Errorf("%q gives %v, %+v:\n%s", file, err, input, &got)
+		}
+	}
+	if _, _, err := readText(
+		lineWith("a", "{\"kind\":\"key\",\"key\":\"Zo\xeb\",\"text\":\"\"}"),
+		Defaults{},
+	); !strings.Contains(
+		fmt.Sprint(err),
+		"UTF-8",
+	) {
+		t.Errorf("a file in Latin-1 gives %v", err)
+	}
+}
+
 func TestBadLinesAreReportedWithTheirNumbers(t *testing.T) {
 	const key = `{"kind":"key","key":"k","json":1}`
 	item := func(kind string, key, size int) string {

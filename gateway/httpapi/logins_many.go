@@ -53,6 +53,11 @@ func (x *exchange) serveListLogins() error {
 	if err := x.checkUserRequest(o.User, o.After); err != nil {
 		return err
 	}
+	endTurn, err := x.caller.TakeTurn(x.ctx)
+	if err != nil {
+		return err
+	}
+	defer endTurn()
 	logins, next, err := x.api.cfg.Logins.List(x.ctx, x.loginSender(), o.User, o.After, x.reserveLogin)
 	if err != nil {
 		return err

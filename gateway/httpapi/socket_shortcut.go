@@ -61,6 +61,10 @@ func (c *shortcut) finish() {
 
 // answerLogin queues the response to an operation on a login that has an outcome.
 func (s *socket) answerLogin(q *socketRequest, res loginop.Result) {
+	if res.Login.Bytes() > record.BodyBytesMax {
+		s.queue(useHTTP(q.id))
+		return
+	}
 	text := takeBuffer()
 	defer returnBuffer(text)
 	_ = json.NewEncoder(text).Encode(newLoginBody(res)) // the API's own types always encode

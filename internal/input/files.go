@@ -3,6 +3,7 @@ package input
 import (
 	"encoding/pem"
 	"errors"
+	"io"
 	"strings"
 
 	"golang.org/x/text/encoding/unicode"
@@ -13,6 +14,11 @@ import (
 func Text(file []byte) string {
 	text, _, _ := transform.Bytes(unicode.BOMOverride(transform.Nop), file) // it replaces what it cannot decode
 	return string(text)
+}
+
+// TextReader is Text for a file that may be larger than the memory.
+func TextReader(file io.Reader) io.Reader {
+	return transform.NewReader(file, unicode.BOMOverride(transform.Nop))
 }
 
 // TrimLines removes the white space around each line.

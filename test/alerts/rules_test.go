@@ -3,6 +3,7 @@
 package alerts
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -161,27 +162,36 @@ func TestEachAlertHasAScene(t *testing.T) {
 // sceneTimeout is long, because some states take the nodes over a minute.
 const sceneTimeout = rig.Timeout(3 * time.Minute)
 
-func TestAlertsFire(t *testing.T) {
+func TestAlertsFire(t *testing.T)             { playScenes(t, false) }
+func TestAlertsFireWithTwoCells(t *testing.T) { playScenes(t, true) }
+
+func playScenes(t *testing.T, hasTwoCells bool) {
 	if os.Getenv("BATON_PROMETHEUS") == "" {
 		t.Skip("run make test-prometheus")
 	}
 	rules := readRules(t)
 	for _, sc := range scenes {
+		alerts := strings.Fields(sc.alerts)
+		if hasTwoCells {
+			alerts = strings.Fields(cmp.Or(sc.withCells, sc.alerts))
+		} else if sc.needsCells {
+			continue
+		}
 		t.Run(sc.name, func(t *testing.T) {
 			if !sc.alone {
 				t.Parallel()
 			}
-			s := newStage(t, sc)
+			s := newStage(t, sc, hasTwoCells)
 			var before scrape
 			await(t, "silence", func() (err error) {
 				before = scrapeAll(t, s.http)
-				for alert := range strings.FieldsSeq(sc.alerts) {
+				for _, alert := range alerts {
 					err = errors.Join(err, checkRule(t, rules[alert], before, before, false))
 				}
 				return err
 			})
 			sc.cause(s)
-			for alert := range strings.FieldsSeq(sc.alerts) {
+			for _, alert := range alerts {
 				r := rules[alert]
 				r.Expr = strings.NewReplacer(sc.scale...).Replace(r.Expr)
 				await(t, alert, func() error { return checkRule(t, r, before, scrapeAll(t, s.http), true) })

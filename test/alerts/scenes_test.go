@@ -33,7 +33,10 @@ var nodeScenes = []scene{
 			}
 		},
 	},
-	{name: "two nodes die", nodes: 3, alerts: "BatonNodeIsNotReady BatonHasNoLeader", cause: func(s *stage) { s.Kill(0, 1) }},
+	{
+		name: "two nodes die", nodes: 3, cause: func(s *stage) { s.Kill(0, 1) },
+		alerts: "BatonNodeIsNotReady BatonHasNoLeader", withCells: "BatonNodeIsNotReady BatonCellHasNoLeader",
+	},
 	{
 		name: "the leader keeps changing", nodes: 3, alerts: "BatonLeaderChanges",
 		cause: func(s *stage) {
@@ -43,9 +46,8 @@ var nodeScenes = []scene{
 		},
 	},
 	{
-		name: "a cell dies during a handoff", alerts: "BatonCellHasNoLeader BatonHandoffIsStuck", nodes: 3,
+		name: "a cell dies during a handoff", alerts: "BatonCellHasNoLeader BatonHandoffIsStuck", nodes: 3, needsCells: true,
 		prepare: func(s *stage) {
-			s.AddCell("b")
 			s.must(s.admin.PauseHandoffs(s.ctx, true))
 			rig.Await(s.t, "a plan", func() error { return s.admin.BalanceCells(s.ctx) })
 		},

@@ -34,6 +34,9 @@ type scene struct {
 	nodes  int    // 0: one
 	// alone is set if the scene changes the whole process.
 	alone bool
+	// withCells replaces alerts in a cluster of two cells. needsCells is set if the scene has no sense in one cell.
+	withCells  string
+	needsCells bool
 	// scale has pairs of a text in the rules and its replacement, for thresholds that no test can reach.
 	scale []string
 	// edit and prepare set up the state in which the alerts must be silent. Both may be nil.
@@ -54,21 +57,30 @@ type stage struct {
 	token string
 }
 
-func newStage(t *testing.T, sc scene) *stage {
+// newStage starts the nodes of a scene. A second cell has as many, and no sessions. Its nodes are scraped too.
+func newStage(t *testing.T, sc scene, hasTwoCells bool) *stage {
 	s := &stage{t: t, ctx: t.Context(), dir: t.TempDir()}
-	ports := []string{rig.FreeAddr(t), rig.FreeAddr(t), rig.FreeAddr(t)}
-	s.http = ports[:cmp.Or(sc.nodes, 1)]
-	s.Cluster = testcluster.Start(t, testcluster.Options{Size: len(s.http), Edit: func(i int, cfg *server.Config) {
-		if i < len(ports) {
-			cfg.HTTPAddr = ports[i]
-		}
+	size := cmp.Or(sc.nodes, 1)
+	for range 2 * size {
+		s.http = append(s.http, rig.FreeAddr(t))
+	}
+	s.Cluster = testcluster.Start(t, testcluster.Options{Size: size, Edit: func(i int, cfg *server.Config) {
+		cfg.HTTPAddr = s.http[i]
 		cfg.Web, cfg.Redis.Addr, cfg.Version = &server.Web{}, "127.0.0.1:0", "1"
-		if sc.edit != nil {
+		if sc.edit != nil && i < size {
 			sc.edit(s, cfg)
 		}
 	}})
 	s.admin = s.Admin()
-	s.awaitStatus("a healthy cluster", func(st admin.Status) bool { return st.Healthy && len(st.Nodes) == len(s.http) })
+	s.awaitStatus("a healthy cluster", func(st admin.Status) bool { return st.Healthy && len(st.Nodes) == size })
+	if hasTwoCells {
+		var second []int
+		for range size {
+			second = append(second, s.Reserve("b"))
+		}
+		s.must(s.Open(second...))
+	}
+	s.http = s.http[:len(s.Nodes)]
 	if sc.prepare != nil {
 		sc.prepare(s)
 	}

@@ -70,6 +70,9 @@ func (t *readFlood) start(ctx context.Context) (err error) {
 func (t *readFlood) floodEachNode(ctx context.Context, r route) error {
 	for node, n := range t.nodes.Nodes {
 		served, err := t.floodNode(ctx, r, node)
+		if err == nil {
+			err = readOnce(ctx, r, node)
+		}
 		if err != nil {
 			return fmt.Errorf("at %s: %w", n.Name, err)
 		}
@@ -83,7 +86,7 @@ func (t *readFlood) floodEachNode(ctx context.Context, r route) error {
 	return nil
 }
 
-// floodNode fails if a request of the other user does, or if no read is served. Other reads may be refused, or time out.
+// floodNode fails if a request of the other user does. The large reads may be refused, or time out.
 func (t *readFlood) floodNode(ctx context.Context, r route, node int) (int64, error) {
 	connected, disconnect := context.WithCancel(ctx)
 	defer disconnect()
@@ -96,13 +99,10 @@ func (t *readFlood) floodNode(ctx context.Context, r route, node int) (int64, er
 	var other errgroup.Group
 	other.Go(func() error { return t.actAsOtherUser(ctx, node, flood.Done()) })
 	var served atomic.Int64
-	var failure atomic.Pointer[error]
 	var readers sync.WaitGroup
 	for i := range t.readers {
 		readers.Go(func() {
-			if size, err := read(flood, i); err != nil {
-				failure.Store(&err)
-			} else if size >= largeValueBytes {
+			if size, err := read(flood, i); err == nil && size >= largeValueBytes {
 				served.Add(1)
 			}
 		})
@@ -112,12 +112,22 @@ func (t *readFlood) floodNode(ctx context.Context, r route, node int) (int64, er
 	if err := other.Wait(); err != nil {
 		return 0, fmt.Errorf("the other user was not served: %w", err)
 	}
-	if last := failure.Load(); served.Load() == 0 && last != nil {
-		return 0, fmt.Errorf("no read was served: %w", *last)
-	} else if served.Load() == 0 {
-		return 0, errors.New("no read has returned the large value")
-	}
 	return served.Load(), nil
+}
+
+// readOnce fails unless the route returns the large value.
+func readOnce(ctx context.Context, r route, node int) error {
+	ctx, cancel := context.WithTimeout(ctx, time.Minute)
+	defer cancel()
+	read, err := r.prepare(ctx, node)
+	if err != nil {
+		return err
+	}
+	size, err := read(ctx, 0)
+	if err == nil && size < largeValueBytes {
+		err = fmt.Errorf("a read has returned only %d bytes", size)
+	}
+	return err
 }
 
 // actAsOtherUser saves and loads small logins at a node, at least once.

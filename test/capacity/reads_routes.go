@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"io"
@@ -17,7 +18,6 @@ import (
 	"github.com/baton-cluster/baton/backend"
 	"github.com/baton-cluster/baton/gateway/web"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/internal/wire/kv"
 	"github.com/baton-cluster/baton/rpcnet"
 	"github.com/baton-cluster/baton/test/resp"
 	"github.com/baton-cluster/baton/test/rig/wschannel"
@@ -166,7 +166,7 @@ func (t *readFlood) overWebSocket(ctx context.Context, node int) (readFunc, erro
 			Version: wire.Version,
 			Session: "awake",
 			Secret:  secretOf("awake"), Fresh: true, Guest: true, Relay: true,
-			Instance: random(wire.IDBytes, "page", node*attachments+i),
+			Instance: []byte(rand.Text())[:wire.IDBytes],
 		}
 		if _, err := exchange(
 			channel,
@@ -177,7 +177,7 @@ func (t *readFlood) overWebSocket(ctx context.Context, node int) (readFunc, erro
 		}
 		var queries []*wire.ClientFrame
 		for seq := range uint64(t.readers / attachments) {
-			query := &wire.Request{Seq: seq + 1, Ack: 1, ReadOnly: true, Method: kv.MethodGet, Payload: kv.EncodeFields([]byte("value"))}
+			query := &wire.Request{Seq: seq + 1, Ack: 1, ReadOnly: true, Method: "item", Payload: []byte("1")}
 			queries = append(queries, &wire.ClientFrame{Kind: &wire.ClientFrame_Request{Request: query}})
 		}
 		response, err := exchange(channel, (*wire.ServerFrame).GetResponse, queries...)

@@ -1,12 +1,15 @@
 package rig
 
 import (
+	"encoding/binary"
 	"io/fs"
 	"log/slog"
 	"os"
 	"path/filepath"
+	"strings"
 	"syscall"
 	"testing"
+	"unicode/utf16"
 )
 
 // DataDir is t.TempDir on a tmpfs, if the machine has one with room. Other programs can stall a disk for seconds, which
@@ -62,4 +65,11 @@ func KeepLogs(t testing.TB, dir string) {
 		}
 		t.Log("the logs are in", kept)
 	})
+}
+
+// SavedForms returns a text file as different editors and shells save it.
+func SavedForms(text string) [][]byte {
+	crlf := strings.ReplaceAll(text, "\n", "\r\n")
+	wide, _ := binary.Append(nil, binary.LittleEndian, utf16.Encode([]rune("\ufeff"+crlf)))
+	return [][]byte{[]byte(text), []byte(strings.TrimSpace(text)), []byte(crlf), []byte("\ufeff" + text), wide}
 }

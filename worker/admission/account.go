@@ -22,6 +22,7 @@ type account struct {
 	callers int
 	limiter *limiter
 	warning rate.Sometimes
+	turns   chan struct{} // see Caller.TakeTurn
 
 	// These describe only the callers that do not attach.
 	lasting  map[*Caller]struct{}

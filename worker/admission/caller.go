@@ -1,5 +1,10 @@
 package admission
 
+import "context"
+
+// turnsMax bounds the requests of one caller that gather their responses from many reads.
+const turnsMax = 8
+
 // Caller is one request, stream or connection of a caller. Only Await and Charge may run concurrently.
 type Caller struct {
 	Credentials
@@ -42,6 +47,23 @@ func (c *Caller) hold(b *Budget, u Usage) {
 		}
 	}
 	c.held = append(c.held, holding{b, u})
+}
+
+// TakeTurn waits until the caller may gather another response from many reads. If all did so at once, each would get a part of the
+// caller's share of memory, and none would finish. It fails like Await. The caller must call end before it leaves.
+func (c *Caller) TakeTurn(ctx context.Context) (end func(), _ error) {
+	c.gate.mu.Lock()
+	if c.account.turns == nil {
+		c.account.turns = make(chan struct{}, turnsMax)
+	}
+	turns := c.account.turns
+	c.gate.mu.Unlock()
+	select {
+	case turns <- struct{}{}:
+		return func() { <-turns }, nil
+	case <-ctx.Done():
+		return nil, c.refuseOverRate()
+	}
 }
 
 // Leave returns all that the caller holds. The Caller must not be used afterwards.

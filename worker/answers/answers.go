@@ -6,6 +6,8 @@ package answers
 import (
 	"strings"
 	"sync"
+
+	"github.com/baton-cluster/baton/internal/wire"
 )
 
 const (
@@ -13,6 +15,8 @@ const (
 	overheadBytes = 528
 	// answerBytesMax keeps a few large sessions from displacing all others.
 	answerBytesMax = 64 << 10
+	// loadsMax keeps a disk busy, and bounds a token's large answers that are half made, and so not counted anywhere (P9).
+	loadsMax = 8
 )
 
 // Stamp is that of keyread.Service.
@@ -33,6 +37,7 @@ func sizeOf(session string, dataBytes int) int { return overheadBytes + len(sess
 // Cache is safe for concurrent use.
 type Cache struct {
 	bytesMax int
+	loads    [256]chan struct{} // by the first byte of a token's hash
 
 	mu        sync.Mutex
 	bySession map[string]Answer
@@ -40,7 +45,24 @@ type Cache struct {
 }
 
 // New returns a Cache that takes at most so many bytes.
-func New(bytesMax int) *Cache { return &Cache{bytesMax: bytesMax} }
+func New(bytesMax int) *Cache {
+	c := &Cache{bytesMax: bytesMax}
+	for i := range c.loads {
+		c.loads[i] = make(chan struct{}, loadsMax)
+	}
+	return c
+}
+
+// Load runs read, which reads the answer to req from the database, once few enough other requests of its token do.
+func (c *Cache) Load(req *wire.UnownedReq, read func()) {
+	loads := c.loads[0]
+	if hash := req.GetCall().GetCaller().GetTokenHash(); len(hash) > 0 {
+		loads = c.loads[hash[0]]
+	}
+	loads <- struct{}{}
+	defer func() { <-loads }()
+	read()
+}
 
 // Recall returns the value of the answer for a session that has the given stamp at the log time nowUS, or nil.
 func (c *Cache) Recall(session string, stamp Stamp, nowUS uint64) any {

@@ -49,7 +49,7 @@ func (s *Service) readUnderLease(req *wire.UnownedReq) *wire.UnownedResp {
 	}
 	if a == nil || a.login.isAnonymous() && a.evictions != evictions {
 		a = &remembered{evictions: evictions}
-		s.cfg.View(func(st *state.Reader) { a.login = loadLogin(st, id, nowUS) })
+		a.login = s.load(req, nowUS)
 		s.remember(id, stamp, a)
 	}
 	mayBeEvicted := a.login.isAnonymous() && evictions == answers.Stamp{}
@@ -64,9 +64,8 @@ func (s *Service) ReadConfirmed(req *wire.UnownedReq) *wire.UnownedResp {
 	if req.GetLogin().GetChange() != nil || !s.hasValidToken(req) {
 		return nil
 	}
-	var login loginState
 	nowUS := s.cfg.LogTime()
-	s.cfg.View(func(st *state.Reader) { login = loadLogin(st, req.GetSession(), nowUS) })
+	login := s.load(req, nowUS)
 	if s.mustNoteUse(&login, req.GetLogin(), nowUS) {
 		return nil
 	}
@@ -114,6 +113,11 @@ type loginState struct {
 	isSiteClosed bool
 	isElsewhere  bool
 	cell         uint32 // the cell to try next
+}
+
+func (s *Service) load(req *wire.UnownedReq, nowUS uint64) (l loginState) {
+	s.cfg.Answers.Load(req, func() { s.cfg.View(func(st *state.Reader) { l = loadLogin(st, req.GetSession(), nowUS) }) })
+	return l
 }
 
 func loadLogin(st *state.Reader, id string, nowUS uint64) (l loginState) {
@@ -225,9 +229,11 @@ func (s *Service) tryRead(ctx context.Context, req *wire.UnownedReq) (*wire.Unow
 	id, op, nowUS := req.GetSession(), req.GetLogin(), s.cfg.LogTime()
 	var l loginState
 	var err error
-	s.cfg.View(func(st *state.Reader) {
-		err = st.Cells().CheckServing()
-		l = loadLogin(st, id, nowUS)
+	s.cfg.Answers.Load(req, func() {
+		s.cfg.View(func(st *state.Reader) {
+			err = st.Cells().CheckServing()
+			l = loadLogin(st, id, nowUS)
+		})
 	})
 	if err != nil {
 		return nil, err

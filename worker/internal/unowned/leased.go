@@ -62,7 +62,7 @@ func (s *Server) readKeysAtOnce(req *wire.UnownedReq, stamp answers.Stamp) *wire
 		return needsOwner()
 	}
 	a := attempt{cfg: &s.cfg, req: req, isCurrent: true}
-	a.look()
+	s.cfg.Answers.Load(req, a.look)
 	if resp := a.refuseAbsent(); resp != nil {
 		s.cfg.Answers.Drop(id)
 		return resp
