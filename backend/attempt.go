@@ -31,6 +31,8 @@ type request struct {
 	body    []byte
 	// isOfKeys is set if the request does not wake its session, and isQuick if a socket carries it too.
 	isOfKeys, isQuick bool
+	// handler is the path of a call or query below its session's, unless isQuick is set.
+	handler string
 	// isOfLogins is set for the requests of [Logins], whose bodies are JSON.
 	isOfLogins bool
 	// progressed is set whenever an attempt receives bytes of a successful response.
@@ -52,6 +54,9 @@ type attempt struct {
 	body      []byte
 	err       error
 	temporary bool // another attempt may succeed
+	wasSilent bool // its socket has given no response
+	// rest is set if a handler is slow to respond on a socket. It waits for the outcome, and may return nil.
+	rest func(context.Context) *attempt
 }
 
 func (a *attempt) run(ctx context.Context, c *Client, req *request) {

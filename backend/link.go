@@ -3,20 +3,17 @@ package backend
 import (
 	"context"
 	"net/http"
-	"strings"
 	"sync"
 	"time"
 
 	"github.com/coder/websocket"
 
-	"github.com/baton-cluster/baton/internal/api"
-	"github.com/baton-cluster/baton/internal/measure/tracing"
 	"github.com/baton-cluster/baton/internal/wire/record"
 )
 
-// The first attempt of a request for a login or for keys goes over a socket. If there is none, or it fails or stays silent, the
-// request goes on over HTTP under the same idempotency key. So a retry never shares the connection of an attempt that hangs, and
-// a proxy without WebSockets costs only speed.
+// The first attempt of a request for a login, for keys or for a handler goes over a socket. If there is none, or it fails or stays
+// silent, the request goes on over HTTP under the same idempotency key. So a retry never shares the connection of an attempt that
+// hangs, and a proxy without WebSockets costs only speed. Handlers have sockets of their own, so that no slow one delays a login.
 
 const (
 	// redialPause follows a dial that has failed, and a socket that has become silent.
@@ -30,6 +27,8 @@ type link struct {
 	url    string
 	dialer *http.Client // each of its requests has a new connection, for which a balancer chooses a node anew
 	header http.Header
+	// isForCalls is that of its sockets. A node of 0.7 has none such.
+	isForCalls bool
 
 	mu        sync.Mutex
 	socket    *socket // or nil
@@ -38,7 +37,7 @@ type link struct {
 	closes    int       // counts the calls of close, so that a dial in progress notices one
 }
 
-func newLinks(urls []string, authorization string, transport *http.Transport) []link {
+func newLinks(urls []string, authorization string, transport *http.Transport, areForCalls bool) []link {
 	transport = transport.Clone()
 	transport.MaxIdleConnsPerHost = -1 // keeps no connection whose upgrade was refused
 	dialer := &http.Client{
@@ -47,7 +46,7 @@ func newLinks(urls []string, authorization string, transport *http.Transport) []
 	}
 	links := make([]link, len(urls))
 	for i, url := range urls {
-		links[i] = link{url: url, dialer: dialer, header: http.Header{"Authorization": {authorization}}}
+		links[i] = link{url: url, dialer: dialer, header: http.Header{"Authorization": {authorization}}, isForCalls: areForCalls}
 	}
 	return links
 }
@@ -120,10 +119,17 @@ func (l *link) dial(wanted string) *socket {
 			return nil
 		}
 		node := resp.Header.Get("Baton-Node")
-		if ws.Subprotocol() == record.Subprotocol && (wanted == "" || node == wanted) {
-			return newSocket(ws, node)
+		isUsable := ws.Subprotocol() == record.Subprotocol &&
+			(!l.isForCalls || resp.Header.Get(record.CarriesHeader) == record.CarriesCalls)
+		if isUsable && (wanted == "" || node == wanted) {
+			s := newSocket(ws, node)
+			s.isForCalls = l.isForCalls
+			return s
 		}
 		_ = ws.CloseNow()
+		if !isUsable {
+			return nil
+		}
 	}
 	return nil
 }
@@ -137,74 +143,4 @@ func (l *link) close() {
 		l.socket.retire()
 		l.socket = nil
 	}
-}
-
-// trySocket makes a request's first attempt. It returns nil if the request has not been served, and is to begin over HTTP.
-func (c *Client) trySocket(ctx context.Context, node int, req *request, timeout time.Duration) *attempt {
-	if !req.isQuick || len(req.body) > record.BodyBytesMax {
-		return nil
-	}
-	s := c.links[node].current()
-	if s == nil {
-		return nil
-	}
-	timeoutMS := min(timeoutOfNode(timeout), time.Minute).Milliseconds()
-	k := s.send(record.Record{Number: uint16(timeoutMS), Head: req.head(ctx), Body: req.body})
-	if k == nil {
-		return nil
-	}
-	a := &attempt{node: node, temporary: true}
-	select {
-	case <-k.done:
-	case <-ctx.Done():
-		return a
-	}
-	switch {
-	case k.status == record.StatusUseHTTP:
-		return nil
-	case k.status == 0:
-		a.err = api.Errorf(api.Unavailable, "no response on the socket to %s", c.urls[node])
-	case k.head == "" && k.status < http.StatusMultipleChoices:
-		c.router.learnLeader(node, req.session, s.node)
-		return &attempt{node: node, body: k.body}
-	default:
-		c.readRecord(a, req, s, k)
-	}
-	return a
-}
-
-// readRecord sets the outcome of an attempt from the response on a socket.
-func (c *Client) readRecord(a *attempt, req *request, s *socket, k *call) {
-	a.header = http.Header{"Baton-Node": {s.node}}
-	for line := range strings.SplitSeq(k.head, "\n") {
-		name, value, _ := strings.Cut(line, ":")
-		a.header[name] = []string{value}
-	}
-	if k.status < http.StatusMultipleChoices {
-		a.body, a.temporary = k.body, false
-	} else {
-		a.fail(c, req, k.status, k.body)
-	}
-	if a.temporary {
-		return
-	}
-	c.router.learn(a.node, req.session, a.header)
-	if leader := a.header.Get("Baton-Leader"); leader != "" && leader != s.node && len(c.urls) == 1 {
-		c.links[a.node].seek(leader)
-	}
-}
-
-// head returns the head of a request's record.
-func (r *request) head(ctx context.Context) []byte {
-	head := r.method + " /v1/" + r.path
-	if r.key != "" {
-		head += "\nIdempotency-Key:" + r.key
-	}
-	if !r.isOfLogins {
-		head += "\nContent-Type:" + r.contentType()
-	}
-	if parent := tracing.FromContext(ctx); parent != "" {
-		head += "\nTraceparent:" + parent
-	}
-	return []byte(head)
 }

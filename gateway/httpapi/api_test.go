@@ -31,7 +31,7 @@ func TestAPI(t *testing.T) {
 		{"pushes", testPushes}, {"gaps", testGaps}, {"lives", testLives}, {"late copies", testLateCopies}, {"user rate", testUserRate},
 		{"logins", testLogins}, {"lists", testLists}, {"open tokens", testOpenTokens}, {"revocations", testRevocations},
 		{"create", testCreate}, {"listeners restart the TTL", testEventStreamRestartsTheTTL},
-		{"web servers", testWebLogins}, {"import", testLoginImport}, {"socket", testSocket},
+		{"web servers", testWebLogins}, {"import", testLoginImport}, {"socket", testSocket}, {"calls on a socket", testSocketCalls},
 		{"saves together", testSavesTogether}, {"updates", testUpdates},
 		{"listings", testListings}, {"slow queries", testSlowQueries}, {"stop", testStop},
 	}

@@ -69,6 +69,7 @@ func (c *cluster) newMux() *handlers.Mux {
 		}
 		return nil, nil
 	})
+	mux.HandleRead("ping", func(*handlers.View, []byte) ([]byte, error) { return nil, nil })
 	mux.HandleRead("wait", func(v *handlers.View, _ []byte) ([]byte, error) {
 		c.waiting.Add(1)
 		defer c.waiting.Add(-1)

@@ -34,6 +34,8 @@ type limits struct {
 	pending, streams admission.Limits
 	// sockets counts the sockets of back ends and their running requests, with their buffers.
 	sockets admission.Limits
+	// socketCalls counts the calls and queries of handlers apart, so that an app that hangs leaves room for logins.
+	socketCalls admission.Limits
 }
 
 var defaultLimits = limits{
@@ -41,6 +43,8 @@ var defaultLimits = limits{
 	pending: admission.Limits{Token: usage(2048, 64), Page: usage(256, 8), Pages: usage(8192, 128), All: usage(16384, 384)},
 	streams: admission.Limits{Token: usage(8192, 64), Page: usage(1024, 8), Pages: usage(24576, 128), All: usage(32768, 256)},
 	sockets: admission.Limits{Token: usage(4096, 96), All: usage(16384, 192)},
+
+	socketCalls: admission.Limits{Token: usage(1024, 16), All: usage(4096, 32)},
 }
 
 func usage(count, mebibytes int) admission.Usage {

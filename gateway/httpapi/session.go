@@ -8,6 +8,7 @@ import (
 
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/wire/kv"
+	"github.com/baton-cluster/baton/internal/wire/record"
 	"github.com/baton-cluster/baton/worker/admission"
 	"github.com/baton-cluster/baton/worker/ingress"
 	"github.com/baton-cluster/baton/worker/nodecall"
@@ -226,8 +227,8 @@ func (x *exchange) call(method string, payload []byte) ([]byte, error) {
 	req.WillOpen = x.mayOpen()
 	resp, err := x.sendCall(req)
 	if x.key != "" && isFinalRefusal(err) && !resp.IsErrorRecorded {
-		record := &wire.RecordRefusal{Key: x.keyOfCall(req.Caller, method, payload), Message: wire.AsError(err).Message}
-		resp.Payload, err = x.recordRefusal(record, err)
+		refusal := &wire.RecordRefusal{Key: x.keyOfCall(req.Caller, method, payload), Message: wire.AsError(err).Message}
+		resp.Payload, err = x.recordRefusal(refusal, err)
 	}
 	x.setRetryAfter(err)
 	x.nameOwner(resp)
@@ -325,6 +326,7 @@ func (x *exchange) nameOwner(resp nodecall.Response) {
 	default:
 		x.w.Header()[headerNode] = []string{x.api.cfg.NodeID}
 		x.w.Header()[headerOwner] = []string{resp.Owner}
+		x.w.Header()[record.CarriesHeader] = valueCalls
 	}
 }
 

@@ -2,6 +2,7 @@ package httpapi
 
 import (
 	"bytes"
+	"context"
 	"io"
 	"net/http"
 	"net/url"
@@ -44,7 +45,7 @@ func parseRecord(r record.Record) (q *socketRequest, ok bool) {
 		}
 	}
 	path, _, _ := strings.Cut(q.target, "?")
-	return q, len(r.Body) <= record.BodyBytesMax && q.parsePath(q.verb, path) == nil && q.isQuick()
+	return q, len(r.Body) <= record.BodyBytesMax && q.parsePath(q.verb, path) == nil && (q.isQuick() || q.runsHandler())
 }
 
 // isQuick reports whether a request is for one login, or for the keys of a session. Such a request normally takes one commit at
@@ -60,20 +61,30 @@ func (q *request) isQuick() bool {
 }
 
 // serveMessage answers the reads that need no waiting, and starts goroutines for all other requests. So no request
-// waits for a commit that it does not share. It reports false if the socket must close.
-func (s *socket) serveMessage(records []record.Record) bool {
+// waits for a commit that it does not share.
+func (s *socket) serveMessage(records []record.Record) {
 	defer s.awaitSpace()
-	if !s.begin() {
+	records = slices.DeleteFunc(records, func(r record.Record) bool {
+		if len(r.Head) == 0 {
+			s.cancelCall(r.ID)
+		}
+		return len(r.Head) == 0
+	})
+	isOpen := s.begin()
+	if isOpen {
+		defer s.finish()
+		defer s.flush()
+	}
+	shortcut, isRevoked := s.beginShortcut()
+	if isOpen && isRevoked { // the requests that were admitted before still get their responses
+		s.refuseRequests()
+		s.api.socketJobs.Go(s.drain)
+	}
+	if !isOpen || isRevoked {
 		for _, r := range records {
 			s.queue(useHTTP(r.ID))
 		}
-		return true
-	}
-	defer s.finish()
-	defer s.flush()
-	shortcut, isRevoked := s.beginShortcut()
-	if isRevoked {
-		return false
+		return
 	}
 	now := time.Now()
 	for _, r := range records {
@@ -82,23 +93,24 @@ func (s *socket) serveMessage(records []record.Record) bool {
 		switch {
 		case !ok:
 			s.queue(useHTTP(r.ID))
+		case !q.isQuick():
+			s.startCall(q)
 		case !shortcut.take(q):
 			s.start(q)
 		}
 	}
 	shortcut.finish()
-	return true
 }
 
 // start serves a request on a goroutine, as if it had come by HTTP.
 func (s *socket) start(q *socketRequest) {
 	q.body = bytes.Clone(q.body)
-	if !s.spawn(admission.Usage{Count: 1, Bytes: len(q.target) + len(q.body)}, func() { s.send(s.serve(q)) }) {
+	if !s.spawn(admission.Usage{Count: 1, Bytes: len(q.target) + len(q.body)}, func() { s.send(s.serve(s.ctx, q)) }) {
 		s.queue(useHTTP(q.id))
 	}
 }
 
-func (s *socket) serve(q *socketRequest) record.Record {
+func (s *socket) serve(ctx context.Context, q *socketRequest) record.Record {
 	u, err := url.ParseRequestURI(q.target)
 	if err != nil {
 		return useHTTP(q.id)
@@ -119,7 +131,7 @@ func (s *socket) serve(q *socketRequest) record.Record {
 		RemoteAddr:    s.remote,
 	}
 	w := &recordWriter{header: http.Header{}}
-	s.api.ServeHTTP(w, r.WithContext(s.ctx))
+	s.api.ServeHTTP(w, r.WithContext(ctx))
 	return s.recordOf(q, w)
 }
 
@@ -131,7 +143,11 @@ func (s *socket) recordOf(q *socketRequest, w *recordWriter) record.Record {
 // the leader, and has nothing else to say.
 func (s *socket) headOf(q *socketRequest, h http.Header) []byte {
 	var lines []string
-	for _, name := range [...]string{headerOwner, "Retry-After"} {
+	names := []string{headerOwner, "Retry-After", "Baton-Last-Push", "Idempotent-Replayed"}
+	if q.isQuick() {
+		names = names[:2]
+	}
+	for _, name := range names {
 		if value := h.Get(name); value != "" {
 			lines = append(lines, name+":"+value)
 		}
@@ -156,7 +172,9 @@ func (w *recordWriter) Header() http.Header    { return w.header }
 func (w *recordWriter) WriteHeader(status int) { w.status = status }
 
 func (w *recordWriter) Write(b []byte) (int, error) {
-	w.body = append(w.body, b...)
+	if len(w.body) <= record.BodyBytesMax { // a larger body is not sent
+		w.body = append(w.body, b...)
+	}
 	return len(b), nil
 }
 

@@ -94,7 +94,7 @@ func (s *socket) commitSaves(g *saveGroup) {
 		case time.Since(q.arrived) >= q.timeout || s.ctx.Err() != nil:
 			s.refuseSave(q, g.cell, loginop.Result{Err: errSaveTimedOut})
 		default:
-			singly.Go(func() { s.send(s.serve(q)) })
+			singly.Go(func() { s.send(s.serve(s.ctx, q)) })
 		}
 	}
 }

@@ -133,6 +133,9 @@ func testSocket(t *testing.T, b client) {
 	rig.Must(t, err)
 	b.c.createToken(t, admin.APITokenRequest{Name: "socket"})
 	for _, s := range sockets {
-		s.expect("closed", read)
+		s.expect("421", read)
+		if _, _, err := s.ws.Read(rig.Context(t)); websocket.CloseStatus(err) != websocket.StatusGoingAway {
+			t.Errorf("the socket of a revoked token ends with %v", err)
+		}
 	}
 }

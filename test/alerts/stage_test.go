@@ -22,6 +22,7 @@ import (
 	"github.com/baton-cluster/baton/backend"
 	"github.com/baton-cluster/baton/cluster/raftlog"
 	"github.com/baton-cluster/baton/internal/env"
+	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/server"
 	"github.com/baton-cluster/baton/test/rig"
 	"github.com/baton-cluster/baton/test/rig/testcluster"
@@ -79,6 +80,7 @@ func newStage(t *testing.T, sc scene, hasTwoCells bool) *stage {
 			second = append(second, s.Reserve("b"))
 		}
 		s.must(s.Open(second...))
+		s.admin = s.admin.InCell(wire.FirstCellName)
 	}
 	s.http = s.http[:len(s.Nodes)]
 	if sc.prepare != nil {
@@ -192,7 +194,7 @@ func (s *stage) damageFiles(node int, extension string) {
 func (s *stage) backUp() string {
 	target, interval := filepath.Join(s.dir, "backups"), time.Second.Microseconds()
 	s.must(os.Mkdir(target, 0o700))
-	s.must(s.admin.SetBackupPolicy(s.ctx, admin.BackupPolicyChange{Target: &target, IntervalUS: &interval}))
+	s.must(s.admin.SetBackupPolicy(s.ctx, admin.BackupPolicyChange{Target: &target, EncryptTo: &[]string{}, IntervalUS: &interval}))
 	s.awaitStatus("a base", func(st admin.Status) bool { return st.Backup.Continuous && !st.Backup.AwaitsBase })
 	return target
 }

@@ -54,8 +54,8 @@ func (s *site) check() {
 		await(s.t, func() error {
 			st := m.awaitVoters(3)
 			for _, n := range st.Nodes {
-				if n.MgmtHost != s.machines[n.Name[1]-'1'].ip {
-					return fmt.Errorf("%s knows %s at %s", m.name, n.Name, n.MgmtHost)
+				if n.Endpoint.MgmtHost != s.machines[n.Name[1]-'1'].ip {
+					return fmt.Errorf("%s knows %s at %s", m.name, n.Name, n.Endpoint.MgmtHost)
 				}
 			}
 			if st.ClusterID != s.cluster {

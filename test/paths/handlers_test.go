@@ -77,5 +77,6 @@ func newMux() *handlers.Mux {
 	})
 	mux.Handle("whisper", handleWhisper)
 	handleLogins(mux)
+	handleSlowRuns(mux)
 	return mux
 }

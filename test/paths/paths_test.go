@@ -20,6 +20,7 @@ func TestPaths(t *testing.T) {
 	all := os.Getenv("BATON_PATHS") != ""
 	c, runs, limits := startCluster(t, all), 0, results{}
 	t.Run("socket", func(t *testing.T) { testSocket(t, c) })
+	t.Run("balancer", func(t *testing.T) { testBalancer(t, c, all) })
 	for _, s := range scenarios {
 		if all || !s.long {
 			t.Run(s.name, func(t *testing.T) {
@@ -90,7 +91,7 @@ func (rs results) page() []byte {
 
 ` + "```sh\nmake test-paths\n```" + `
 
-You reach a session with a *client*. Its *handler* runs in Go on the nodes, or in an app in TypeScript or Python. The node that your client connects to is the session's owner, another node of the owner's cell, or a node of another cell. The command runs each scenario below on all 27 combinations with real processes, and writes this page. It also opens a back end's socket at each node of both cells, and checks there that each read of a login or of keys has the latest write, and that a revoked token is refused.
+You reach a session with a *client*. Its *handler* runs in Go on the nodes, or in an app in TypeScript or Python. The node that your client connects to is the session's owner, another node of the owner's cell, or a node of another cell. The command runs each scenario below on all 27 combinations with real processes, and writes this page. It also opens a back end's socket at each node of both cells, and checks there that each read of a login or of keys has the latest write, and that a revoked token is refused. Each client of the three SDKs also goes on behind a balancer with TLS that has lost its connections. On a back end's socket, a slow handler runs once, and a cancellation reaches it.
 
 Each entry has three marks: through the owner, another node, and another cell. ✓ means that the scenario passed. A number refers to a note that says why the path keeps only a part of the promise.
 

@@ -3,14 +3,18 @@
 import asyncio
 import ssl
 import time
+from collections.abc import Callable
 from typing import cast
 
 from ._dialing import Dialing
-from ._records import RecordProtocol, SocketRequest, SocketResponse
+from ._records import RecordProtocol, SocketRequest, SocketResponse, check_late, encode_cancellation
 from ._sockets import IDLE_MAX
 
 # In seconds.
 _DIAL_TIMEOUT = 5.0
+
+#: Gets the future with the response of a slow handler, and must cancel it in the end.
+KeepLate = Callable[[asyncio.Future[SocketResponse]], object]
 
 
 class _Socket(asyncio.Protocol):
@@ -31,22 +35,33 @@ class _Socket(asyncio.Protocol):
     def is_usable(self) -> bool:
         return not self._is_retired and self.protocol.is_open and time.monotonic() - self._used_at < IDLE_MAX
 
-    async def exchange(self, request: SocketRequest) -> SocketResponse | None:
+    async def exchange(self, request: SocketRequest, keep_late: KeepLate) -> SocketResponse | None:
         """Returns None if the socket breaks, or the request's patience ends."""
         self._used_at = time.monotonic()
         id, record = self.protocol.encode(request)
+        self._enqueue(record)
+        first: asyncio.Future[SocketResponse | None] = self._loop.create_future()
+        self._waiting[id] = first
+        timer = self._loop.call_later(request.patience, self._give_up, id, self._responses_received, request, keep_late)
+        try:
+            return await first
+        finally:
+            timer.cancel()
+            if self._waiting[id] is first:
+                self._forget(id, request)
+
+    def _enqueue(self, record: bytes) -> None:
         if not self._unsent:
             self._loop.call_soon(self._flush)  # the requests of one turn of the loop share a message
         self._unsent.append(record)
-        self._waiting[id] = self._loop.create_future()
-        timer = self._loop.call_later(request.patience, self._give_up, id, self._responses_received)
-        try:
-            return await self._waiting[id]
-        finally:
-            timer.cancel()
-            del self._waiting[id]
-            if self._is_retired:
-                self.retire()
+
+    def _forget(self, id: int, request: SocketRequest) -> None:
+        future = self._waiting.pop(id)
+        future.cancel()
+        if future.cancelled() and request.dialing.is_for_calls and self._transport:
+            self._enqueue(encode_cancellation(id))
+        if self._is_retired:
+            self.retire()
 
     def retire(self) -> None:
         """Takes no more requests, and closes the socket when none is waiting."""
@@ -96,15 +111,28 @@ class _Socket(asyncio.Protocol):
         if self._transport and (output := self.protocol.take_output()):
             self._transport.write(output)
 
-    def _give_up(self, id: int, responses_received: int) -> None:
-        if self._responses_received == responses_received:
-            self.was_silent = True
-            self.close()
+    def _give_up(self, id: int, responses_received: int, request: SocketRequest, keep_late: KeepLate) -> None:
+        if self._waiting[id].done():
+            return
         self._settle(id, None)
+        is_silent = self._responses_received == responses_received
+        self.was_silent |= is_silent
+        if request.dialing.is_for_calls:  # closing the socket would cancel a handler that is merely slow
+            self._is_retired |= is_silent
+            rest = self._waiting[id] = self._loop.create_future()
+            late = asyncio.create_task(_await_late(rest))
+            late.add_done_callback(lambda _: self._forget(id, request))
+            keep_late(late)
+        elif is_silent:
+            self.close()
 
     def _settle(self, id: int, response: SocketResponse | None) -> None:
         if (future := self._waiting.get(id)) and not future.done():
             future.set_result(response)
+
+
+async def _await_late(response: asyncio.Future[SocketResponse | None]) -> SocketResponse:
+    return check_late(await response)
 
 
 class AsyncSockets:
@@ -118,7 +146,7 @@ class AsyncSockets:
         self._is_used = False
         self._is_closed = False
 
-    async def exchange(self, request: SocketRequest) -> SocketResponse | str | None:
+    async def exchange(self, request: SocketRequest, keep_late: KeepLate) -> SocketResponse | str | None:
         """Is Sockets.exchange for asyncio."""
         own = self._socket
         if not own or not own.is_usable:
@@ -126,7 +154,7 @@ class AsyncSockets:
                 self._begin_dial()
             self._is_used = True
             return None
-        response = await own.exchange(request)
+        response = await own.exchange(request, keep_late)
         if own is not self._socket:
             return response or own.protocol.url
         if response is None:

@@ -10,7 +10,7 @@ import contextvars
 import threading
 import time
 from collections.abc import Callable
-from typing import TypeVar
+from typing import Any, TypeVar
 
 import httpx
 
@@ -18,32 +18,36 @@ from ._access import Access
 from ._cluster import Operation, Outcome
 from ._connections import AsyncConnections, Connections
 from ._errors import BatonError
-from ._records import SocketRequest
+from ._records import Response, SocketRequest
 
 T = TypeVar("T")
 
 
 def run(connections: Connections, access: Access, operation: Operation[T]) -> T:
-    open_attempts: set[concurrent.futures.Future[httpx.Response]] = set()
+    open_attempts: set[concurrent.futures.Future[Any]] = set()
 
     def send(request: httpx.Request) -> httpx.Response:
         with connections.borrow() as http:
             return http.send(request)
 
-    def race(request: httpx.Request, patience: float) -> httpx.Response:
+    def race(request: httpx.Request, patience: float) -> Response:
         open_attempts.add(_start_thread(lambda: send(request)))
         ended, _ = concurrent.futures.wait(open_attempts, patience, concurrent.futures.FIRST_COMPLETED)
         for attempt in ended:
             open_attempts.remove(attempt)
-            return attempt.result()
-        with connections.borrow():  # the error replaces the pool
-            raise httpx.ReadTimeout("timed out")
+            response: Response = attempt.result()
+            return response
+        connections.replace_pool()
+        raise httpx.ReadTimeout("timed out")
+
+    def keep_late(wait: Callable[[], Response]) -> None:
+        open_attempts.add(_start_thread(wait))
 
     try:
         step = next(operation)
         while True:
             if isinstance(step, SocketRequest):
-                step = operation.send(connections.exchange(step))
+                step = operation.send(connections.exchange(step, keep_late))
                 continue
             delay, request, patience = step
             if delay:
@@ -79,26 +83,27 @@ def _start_thread(work: Callable[[], T]) -> concurrent.futures.Future[T]:
 
 
 async def run_async(connections: AsyncConnections, access: Access, operation: Operation[T]) -> T:
-    open_attempts: set[asyncio.Task[httpx.Response]] = set()
+    open_attempts: set[asyncio.Future[Any]] = set()
 
     async def send(request: httpx.Request) -> httpx.Response:
         async with connections.borrow() as http:
             return await http.send(request)
 
-    async def race(request: httpx.Request, patience: float) -> httpx.Response:
+    async def race(request: httpx.Request, patience: float) -> Response:
         open_attempts.add(asyncio.create_task(send(request)))
         ended, _ = await asyncio.wait(open_attempts, timeout=patience, return_when=asyncio.FIRST_COMPLETED)
         for attempt in ended:
             open_attempts.remove(attempt)
-            return attempt.result()
-        async with connections.borrow():  # the error replaces the pool
-            raise httpx.ReadTimeout("timed out")
+            response: Response = attempt.result()
+            return response
+        await connections.replace_pool()
+        raise httpx.ReadTimeout("timed out")
 
     try:
         step = next(operation)
         while True:
             if isinstance(step, SocketRequest):
-                step = operation.send(await connections.exchange(step))
+                step = operation.send(await connections.exchange(step, open_attempts.add))
                 continue
             delay, request, patience = step
             if delay:

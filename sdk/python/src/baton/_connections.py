@@ -6,16 +6,17 @@ import os
 import ssl
 import threading
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator
-from contextlib import asynccontextmanager, contextmanager
+from contextlib import asynccontextmanager, contextmanager, suppress
 from typing import Generic, NamedTuple, TypeVar
 
 import httpx
 
 from ._async_sockets import AsyncSockets
+from ._async_sockets import KeepLate as AsyncKeepLate
 from ._cluster import SocketOutcome
 from ._dialing import Dialing
 from ._records import SocketRequest
-from ._sockets import Sockets
+from ._sockets import KeepLate, Sockets
 
 HTTP = TypeVar("HTTP", httpx.Client, httpx.AsyncClient)
 
@@ -80,14 +81,26 @@ class Connections:
     A forked child inherits its parent's sockets. If both used them, each could read the other's responses.
     """
 
-    def __init__(self, verify: ssl.SSLContext | bool, dialing: Dialing | None = None) -> None:
-        tls = httpx.create_ssl_context(verify=verify)  # slow, so all connections share it
-        self._create = _factory(httpx.Client, tls)
+    def __init__(self, verify: ssl.SSLContext | bool) -> None:
+        self._tls = httpx.create_ssl_context(verify=verify)  # slow, so all connections share it
+        self._create = _factory(httpx.Client, self._tls)
         self._pools = _Pools(self._create, self._create())
-        self._sockets = Sockets(dialing, tls) if dialing else None
+        self._sockets: dict[Dialing, Sockets] = {}
 
-    def exchange(self, request: SocketRequest) -> SocketOutcome:
-        return self._sockets.exchange(request) if self._sockets else None
+    def exchange(self, request: SocketRequest, keep_late: KeepLate) -> SocketOutcome:
+        if not (sockets := self._sockets.get(request.dialing)):
+            if self._pools.current.is_closed:
+                return None
+            sockets = self._sockets.setdefault(request.dialing, Sockets(request.dialing, self._tls))
+        outcome = sockets.exchange(request, keep_late)
+        if isinstance(outcome, str):
+            self.replace_pool()
+        return outcome
+
+    def replace_pool(self) -> None:
+        """Follows an attempt that has got no response."""
+        with suppress(httpx.ReadTimeout), self.borrow():
+            raise httpx.ReadTimeout("timed out")
 
     @contextmanager
     def borrow(self) -> Iterator[httpx.Client]:
@@ -109,8 +122,8 @@ class Connections:
         return self._own_pools().has(http)
 
     def close(self) -> None:
-        if self._sockets:
-            self._sockets.close()
+        for sockets in list(self._sockets.values()):
+            sockets.close()
         for http in self._own_pools().all():
             http.close()
 
@@ -125,21 +138,33 @@ class _OfLoop(NamedTuple):
     """The connections of one event loop."""
 
     pools: _Pools[httpx.AsyncClient]
-    sockets: AsyncSockets | None
+    sockets: dict[Dialing, AsyncSockets]
 
 
 class AsyncConnections:
     """Holds the connections of an asyncio client for each event loop, because only its own loop can use a connection."""
 
-    def __init__(self, verify: ssl.SSLContext | bool, dialing: Dialing | None = None) -> None:
+    def __init__(self, verify: ssl.SSLContext | bool) -> None:
         self._tls = httpx.create_ssl_context(verify=verify)  # slow, so all connections share it
         self._create = _factory(httpx.AsyncClient, self._tls)
-        self._dialing = dialing
         self._by_loop: dict[asyncio.AbstractEventLoop, tuple[_OfLoop, AsyncGenerator[None, None]]] = {}
 
-    async def exchange(self, request: SocketRequest) -> SocketOutcome:
-        sockets = (await self._of_loop()).sockets
-        return await sockets.exchange(request) if sockets else None
+    async def exchange(self, request: SocketRequest, keep_late: AsyncKeepLate) -> SocketOutcome:
+        own = await self._of_loop()
+        if not (sockets := own.sockets.get(request.dialing)):
+            if own.pools.current.is_closed:
+                return None
+            sockets = own.sockets[request.dialing] = AsyncSockets(request.dialing, self._tls)
+        outcome = await sockets.exchange(request, keep_late)
+        if isinstance(outcome, str):
+            await self.replace_pool()
+        return outcome
+
+    async def replace_pool(self) -> None:
+        """Follows an attempt that has got no response."""
+        with suppress(httpx.ReadTimeout):
+            async with self.borrow():
+                raise httpx.ReadTimeout("timed out")
 
     @asynccontextmanager
     async def borrow(self) -> AsyncIterator[httpx.AsyncClient]:
@@ -167,8 +192,7 @@ class AsyncConnections:
         for other in self._by_loop.copy():  # other threads may change it
             if other.is_closed():
                 self._by_loop.pop(other, None)
-        sockets = AsyncSockets(self._dialing, self._tls) if self._dialing else None
-        own = _OfLoop(_Pools(self._create, self._create()), sockets)
+        own = _OfLoop(_Pools(self._create, self._create()), {})
         closer = _close_with_loop(own)
         self._by_loop[loop] = own, closer
         await anext(closer)
@@ -185,7 +209,7 @@ async def _close_with_loop(own: _OfLoop) -> AsyncGenerator[None, None]:
 
 
 async def _close(own: _OfLoop) -> None:
-    if own.sockets:
-        await own.sockets.aclose()
+    for sockets in list(own.sockets.values()):
+        await sockets.aclose()
     for http in own.pools.all():
         await http.aclose()

@@ -21,7 +21,9 @@ _DIALS_PER_SEARCH = 8
 class Dialing:
     """Dials only URLs that have responded over HTTP. Threads may share it: a race costs one dial."""
 
-    def __init__(self, urls: list[str], owners: Owners, token: str) -> None:
+    def __init__(self, urls: list[str], owners: Owners, token: str, is_for_calls: bool = False) -> None:
+        #: The sockets carry the requests that run handlers, and stay at their URL. Others seek the leader.
+        self.is_for_calls = is_for_calls
         self._urls = {url for url in urls if owners.may_route_to(url) and _is_direct(url)}
         self._owners = owners
         self._token = token
@@ -33,7 +35,9 @@ class Dialing:
     def begin(self) -> RecordProtocol | None:
         """Returns the state of a socket to dial, or None if requests should use HTTP for now."""
         url = self._url
-        return RecordProtocol(url, self._token) if url and time.monotonic() >= self._next_dial_at else None
+        if url and time.monotonic() >= self._next_dial_at:
+            return RecordProtocol(url, self._token, self.is_for_calls)
+        return None
 
     def note_reachable(self, url: str) -> None:
         """Notes that the node at `url` has served a request over HTTP."""
@@ -51,6 +55,8 @@ class Dialing:
 
     def is_worth_keeping(self, socket: RecordProtocol, response: SocketResponse) -> bool:
         """Takes a response, and returns False if the socket should make way for one to a better node."""
+        if self.is_for_calls:
+            return True
         if response.status_code == 503 and not asks_for_patience(response):
             self.note_break()  # the node may be cut off from its cluster
             return False

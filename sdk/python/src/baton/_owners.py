@@ -10,6 +10,8 @@ from contextlib import suppress
 
 import httpx
 
+from ._records import Response
+
 # The owners of so many sessions are kept. Beyond that all are forgotten, which costs each session one relay.
 _SESSIONS_MAX = 32_768
 # So many requests are relayed before the first probes, so a short script sends none.
@@ -47,7 +49,7 @@ class Owners:
         owner = self._owner_by_session.get(_session_of(path), self._leader if _UNOWNED_PATH.match(path) else None)
         return self._find_url(owner) if owner else None
 
-    def learn(self, path: str, url: str, response: httpx.Response) -> None:
+    def learn(self, path: str, url: str, response: Response) -> None:
         """Takes the successful response to a request."""
         leader = response.headers.get("Baton-Leader")
         owner = response.headers.get("Baton-Owner", leader)
@@ -88,7 +90,7 @@ class Owners:
     def _find_url(self, node: str) -> str | None:
         return next((url for url in self._urls if self._node_by_url.get(url) == node), None)
 
-    def _note_node(self, url: str, response: httpx.Response) -> None:
+    def _note_node(self, url: str, response: Response) -> None:
         if node := response.headers.get("Baton-Node"):
             self._node_by_url[url] = node
 

@@ -8,7 +8,8 @@ import json
 import logging
 import re
 import struct
-from typing import Any, NamedTuple
+import sys
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 import httpx
 from websockets.client import ClientProtocol
@@ -16,6 +17,14 @@ from websockets.frames import Frame, Opcode
 from websockets.protocol import State
 from websockets.typing import Subprotocol
 from websockets.uri import parse_uri
+
+if TYPE_CHECKING:
+    from ._dialing import Dialing
+
+#: The status with which a node sends a request from its socket to HTTP.
+USE_HTTP = 421
+#: A node whose sockets take the calls and queries of handlers sends this header. One of 0.7 does not.
+CARRIES = "Baton-Carries"
 
 _SUBPROTOCOL = Subprotocol("baton-backend.1")
 _HEADER = struct.Struct(">IHHI")
@@ -26,7 +35,7 @@ _RECEIVED_BYTES_MAX = 16 << 20
 # Larger requests would hold up the others on the socket.
 _BODY_BYTES_MAX = 64 << 10
 _PATH_LENGTH_MAX = 8 << 10
-_ROUTES = re.compile(r"/v1/(logins/[^/]+/(load|prolong|save|end)$|sessions/[^/]+/keys)")
+_ROUTES = re.compile(r"/v1/(logins/[^/]+/(load|prolong|save|end)$|sessions/[^/]+/(keys|(calls|queries)/(?!kv\.)))")
 _SESSION_ROUTE = re.compile("/v1/sessions/[^/]+")
 
 # At the level DEBUG, websockets would log the API token and the cookies.
@@ -36,11 +45,13 @@ _NO_LOG = logging.Logger("baton.socket", logging.CRITICAL)
 class SocketRequest(NamedTuple):
     """The first attempt of a request."""
 
+    #: Chooses the socket.
+    dialing: "Dialing"
     head: bytes
     body: bytes
     #: The time that the node gets.
     timeout_ms: int
-    #: After so many seconds without a response, the request goes on over HTTP.
+    #: After so many seconds without a response, the request goes on over HTTP. One that runs a handler also stays open.
     patience: float
 
 
@@ -71,15 +82,36 @@ def encode_head(method: str, path: str, headers: dict[str, str], body: bytes) ->
     is_carried = _ROUTES.match(path) or (method == "DELETE" and _SESSION_ROUTE.fullmatch(path))
     if not is_carried or len(body) > _BODY_BYTES_MAX or len(path) > _PATH_LENGTH_MAX:
         return None
-    key = headers.get("Idempotency-Key")
-    return (f"{method} {path}\nIdempotency-Key:{key}" if key else f"{method} {path}").encode()
+    head = f"{method} {path}"
+    if key := headers.get("Idempotency-Key"):
+        head += f"\nIdempotency-Key:{key}"
+    # An instrumentation passes the active span on through httpx, but not through a socket.
+    if inject := getattr(sys.modules.get("opentelemetry.propagate"), "inject", None):
+        carrier: dict[str, str] = {}
+        inject(carrier)
+        if parent := carrier.get("traceparent"):
+            head += f"\nTraceparent:{parent}"
+    return head.encode()
+
+
+def encode_cancellation(id: int) -> bytes:
+    """Returns the record that cancels a call or a query."""
+    return _HEADER.pack(id, 0, 0, 0)
+
+
+def check_late(response: SocketResponse | None) -> SocketResponse:
+    """Takes the end of a request that has gone on over HTTP meanwhile, and fails like such a request if it has no outcome."""
+    if response is None or response.status_code == USE_HTTP:
+        raise httpx.ReadError("no response on the socket")
+    return response
 
 
 class RecordProtocol:
     """The state of one socket. Its methods raise ConnectionError if the socket cannot be used any longer."""
 
-    def __init__(self, url: str, token: str) -> None:
+    def __init__(self, url: str, token: str, is_for_calls: bool) -> None:
         self.url = url
+        self._is_for_calls = is_for_calls
         self.address = parse_uri("ws" + str(httpx.URL(f"{url}/v1/socket")).removeprefix("http"))
         #: The id of the node at the other end.
         self.node = ""
@@ -129,6 +161,8 @@ class RecordProtocol:
         for event in self._websocket.events_received():
             if not isinstance(event, Frame):
                 self.node = ",".join(event.headers.get_all("Baton-Node"))
+                if self._is_for_calls and CARRIES not in event.headers:
+                    raise ConnectionError("the socket takes no calls")
             elif event.opcode in (Opcode.BINARY, Opcode.CONT):
                 self._fragments.append(bytes(event.data))
                 if event.fin:
@@ -146,6 +180,8 @@ class RecordProtocol:
             body_at = at + _HEADER.size + head_bytes
             lines = message[at + _HEADER.size : body_at].decode("latin-1").splitlines()
             headers = {name: value for name, _, value in (line.partition(":") for line in lines)}
+            if self._is_for_calls:
+                headers["Baton-Node"] = self.node
             at = body_at + body_bytes
             responses[id] = SocketResponse(self.url, status, headers, message[body_at:at])
         if at != end or not message.endswith(_TRAILER):

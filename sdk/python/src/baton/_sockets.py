@@ -1,18 +1,23 @@
 """The WebSockets of a blocking back end. Each carries one request at a time, and none has a thread."""
 
+import functools
 import os
 import socket
 import ssl
 import time
 from collections import deque
+from collections.abc import Callable
 from contextlib import suppress
 
 from ._dialing import Dialing
-from ._records import RecordProtocol, SocketRequest, SocketResponse
+from ._records import RecordProtocol, SocketRequest, SocketResponse, check_late
 
 #: In seconds. A node closes a socket after 30 seconds without a message.
 IDLE_MAX = 25.0
 _READ_BYTES = 64 << 10
+
+#: Gets the function that waits for the response of a slow handler, and must call it.
+KeepLate = Callable[[Callable[[], SocketResponse]], object]
 
 
 class _Socket:
@@ -21,6 +26,7 @@ class _Socket:
     def __init__(self, protocol: RecordProtocol, tls: ssl.SSLContext, deadline: float) -> None:
         self.protocol = protocol
         self.used_at = time.monotonic()
+        self._id = 0  # of the last request
         address = protocol.address
         self._tcp = socket.create_connection((address.host, address.port), _time_until(deadline))
         try:
@@ -36,10 +42,21 @@ class _Socket:
 
     def exchange(self, request: SocketRequest, deadline: float) -> SocketResponse:
         self.used_at = time.monotonic()
-        id, record = self.protocol.encode(request)
+        self._id, record = self.protocol.encode(request)
         self.protocol.send([record])
+        return self._await_response(deadline)
+
+    def await_late(self, request: SocketRequest) -> SocketResponse:
+        """Follows an exchange that has timed out, and closes the socket. It fails like a request of httpx."""
+        response = None
+        with suppress(OSError):
+            response = self._await_response(self.used_at + request.timeout_ms / 1000 + request.patience)
+        self.close()
+        return check_late(response)
+
+    def _await_response(self, deadline: float) -> SocketResponse:
         while True:
-            if response := self._write_and_read(deadline).get(id):
+            if response := self._write_and_read(deadline).get(self._id):
                 return response
 
     def close(self) -> None:
@@ -74,7 +91,7 @@ class Sockets:
         self._idle: deque[_Socket] = deque()
         self._is_closed = False
 
-    def exchange(self, request: SocketRequest) -> SocketResponse | str | None:
+    def exchange(self, request: SocketRequest, keep_late: KeepLate) -> SocketResponse | str | None:
         """Returns the response, or the URL at which the attempt has failed, or None if there is no socket."""
         deadline = time.monotonic() + request.patience
         own = self._take_idle()
@@ -86,7 +103,7 @@ class Sockets:
             except OSError as error:
                 self._dialing.note_refusal()
                 return protocol.url if isinstance(error, TimeoutError) else None
-        is_kept = False
+        is_kept = is_late = False
         try:
             response = own.exchange(request, deadline)
             is_kept = own.protocol.is_open and self._dialing.is_worth_keeping(own.protocol, response)
@@ -96,11 +113,13 @@ class Sockets:
             self._dialing.note_break()
             if isinstance(error, TimeoutError):
                 self._dialing.note_refusal()
+                if is_late := self._dialing.is_for_calls:  # closing it would cancel a handler that is merely slow
+                    keep_late(functools.partial(own.await_late, request))
             return own.protocol.url
         finally:
             if is_kept and not self._is_closed:
                 self._idle.append(own)
-            else:
+            elif not is_late:
                 own.close()
 
     def close(self) -> None:

@@ -9,7 +9,9 @@ const relaysBeforeSearch = 8
 const dialsPerSearch = 8
 const searchPauseMs = 30_000
 
-/** Keeps a back end's socket, at the leader if it can. It dials in the background, so that no request waits for that. */
+/**
+ * Keeps one of a back end's sockets, at the leader if it is told of that. It dials in the background, so that no request waits.
+ */
 export class Dialer {
   #socket: Socket | undefined
   #isDialing = false

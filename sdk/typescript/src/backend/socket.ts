@@ -19,11 +19,26 @@ export interface SocketResponse {
   body: Buffer
 }
 
+/** The rest of a request that has not been answered in time. Call `cancel` when the response is no longer needed. */
+export interface LateResponse {
+  response: Promise<SocketResponse | undefined>
+  cancel(): void
+}
+
+interface ExchangeOptions {
+  timeoutMs: number
+  patienceMs: number
+  signal: AbortSignal | undefined
+  runsHandler: boolean
+}
+
 /** Carries any number of requests at once. It keeps no process from exiting. */
 export class Socket {
   /** The id of the node at the other end. */
   node = ''
-  /** Is set if the socket was closed because nothing arrived on it while a request waited. */
+  /** Whether it also takes the calls and queries of handlers. That of a node of 0.7 does not. */
+  carriesCalls = false
+  /** Is set if the socket was retired because nothing arrived on it while a request waited. */
   wasSilent = false
   readonly #ws: WebSocket
   readonly #waiting = new Map<number, (response?: SocketResponse) => void>()
@@ -53,7 +68,10 @@ export class Socket {
       handshakeTimeout: dialTimeoutMs,
       finishRequest: request => request.on('socket', connection => connection.unref()).end(),
     })
-    this.#ws.on('upgrade', ({ headers }) => (this.node = String(headers['baton-node'])))
+    this.#ws.on('upgrade', ({ headers }) => {
+      this.node = String(headers['baton-node'])
+      this.carriesCalls = headers['baton-carries'] === 'calls'
+    })
     this.#ws.on('message', (message: Buffer) => this.#receive(message))
     this.#ws.on('error', () => this.#close()).on('close', () => this.#close())
   }
@@ -71,32 +89,39 @@ export class Socket {
 
   /**
    * Sends a request whose head is ASCII, and gives the node `timeoutMs` for it. Returns nothing if the socket breaks,
-   * `patienceMs` pass, or the signal aborts.
+   * `patienceMs` pass, or the signal aborts. A request that `runsHandler` stays open after `patienceMs`, because the handler may
+   * merely be slow.
    */
   exchange(
     head: string,
     body: Uint8Array,
-    { timeoutMs, patienceMs, signal }: { timeoutMs: number; patienceMs: number; signal?: AbortSignal },
-  ): Promise<SocketResponse | undefined> {
+    { timeoutMs, patienceMs, signal, runsHandler }: ExchangeOptions,
+  ): Promise<SocketResponse | LateResponse | undefined> {
     const id = (this.#lastID + 1) >>> 0
     this.#lastID = id
     this.#enqueue(encodeRecord(id, timeoutMs, head, body))
     return new Promise(resolve => {
+      let deliver: (response?: SocketResponse) => void = resolve
       const messagesReceived = this.#messagesReceived
-      const giveUp = () => settle()
+      const cancel = () => {
+        if (runsHandler && this.#waiting.has(id)) this.#enqueue(encodeRecord(id, 0, '', new Uint8Array()))
+        settle()
+      }
       const timer = setTimeout(() => {
-        if (this.#messagesReceived !== messagesReceived) return settle()
-        this.wasSilent = true
-        this.#close()
+        const isSilent = this.#messagesReceived === messagesReceived
+        this.wasSilent ||= isSilent
+        if (!runsHandler) return isSilent ? this.#close() : settle()
+        if (isSilent) this.retire()
+        resolve({ cancel, response: new Promise(resolveLate => (deliver = resolveLate)) })
       }, patienceMs)
       const settle = (response?: SocketResponse) => {
         clearTimeout(timer)
-        signal?.removeEventListener('abort', giveUp)
+        signal?.removeEventListener('abort', cancel)
         this.#waiting.delete(id)
-        resolve(response)
+        deliver(response)
         if (this.#isRetired) this.retire()
       }
-      signal?.addEventListener('abort', giveUp)
+      signal?.addEventListener('abort', cancel)
       this.#waiting.set(id, settle)
     })
   }
