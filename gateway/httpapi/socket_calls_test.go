@@ -18,7 +18,7 @@ func testSocketCalls(t *testing.T, b client) {
 	for node := range b.c.nodes {
 		web := b.at(node).as(token)
 		socket := web.dialSocket(token)
-		for i, path := range []string{"calls/add?open", "calls/bytes", "calls/refuse", "calls/fail", "calls/none", "queries/none"} {
+		for i, path := range []string{"calls/add?open", "calls/bytes", "calls/refuse", "calls/fail", "queries/ping"} {
 			target, key := "/v1/sessions/calls:1/"+path, fmt.Sprint(node, "-", i)
 			r := socket.saveAll([]record.Record{{Head: []byte("POST " + target + "\nIdempotency-Key:" + key)}})[0]
 			repeat := web.with("Idempotency-Key", key).expect(fmt.Sprint(r.Number), "POST "+target, "")

@@ -45,7 +45,7 @@ func TestExpiryOfEqualHashes(t *testing.T) {
 	table, rows := New(), map[string]row{}
 	for key, us := range map[string]uint64{"a": 5, "b": 5, "c": 5, "d": 5, "e": 9, "f": 0} {
 		i := item{kind: kindString, key: key, expires: us}
-		rows[key] = row{hash: 7, rec: string(i.pack(nil))}
+		rows[key] = row{hash: 7, rec: string(i.packHead(nil)) + i.value}
 		table.insertRow(rows[key])
 	}
 	table.removeRow(rows["b"])

@@ -13,6 +13,10 @@ bench-smoke: ## every stage of a write runs a few times and counts right; no fig
 	$(GO) test -run '^$$' -bench Stage -benchtime 20x ./rpcnet ./worker ./cluster/... ./fsm
 	BATON_SCALE=2000 $(GO) test -run '^$$' -bench Scale -benchtime 256x ./fsm
 
+.PHONY: bench-wide
+bench-wide: build sdk python-tools ## the processor time of forty operations at several sizes, with flags in PEER="-ops Redis"; three minutes
+	@$(GO) run ./test/bench/wide -q $(PEER)
+
 .PHONY: bench-scale
 bench-scale: ## SESSIONS=1000000 and a tenth of them in one state: heap a session, cost of a write, stalls, restore
 	BATON_SCALE=$(SESSIONS) $(GO) test -run '^$$' -bench Scale -benchtime 300000x -timeout 1h ./fsm

@@ -183,7 +183,7 @@ func (k balancedClient) startInGo(ctx context.Context, t *testing.T, b *balancer
 		client, err := baton.Dial(ctx, baton.ClientConfig{Addrs: []string{b.server.URL}, WebTLS: trust, Credentials: baton.Token("ada")})
 		rig.Must(t, err)
 		t.Cleanup(func() { _ = client.Close() })
-		session, err = client.Resume(ctx, id, nil)
+		session, err = client.Join(ctx, id, baton.JoinOptions{})
 		rig.Must(t, err)
 	}
 	return func(r balancedRequest) ([]byte, error) {

@@ -179,6 +179,7 @@ type message struct {
 	Value  json.RawMessage `json:"value"`
 	Select json.RawMessage `json:"select"`
 	Edits  json.RawMessage `json:"edits"`
+	Also   json.RawMessage `json:"also"` // further reads; see serveReads
 	// Load is set on a read with which the app builds the data that it keeps in memory for the session.
 	Load bool `json:"load"`
 

@@ -253,10 +253,20 @@ func (r *run) judgeFailure(x *exchange, silences uint32, err error) error {
 	return err
 }
 
-// serveRead handles a message "read" from the running handler. It applies the edits of collections that the message
-// carries, reads what the message selects, and sends the response to the app.
-func (r *run) serveRead(ctx context.Context, c *conn, m *message) (err error) {
-	var page []byte
+// serveRead handles a message "read" from the running handler, and sends the response to the app.
+func (r *run) serveRead(ctx context.Context, c *conn, m *message) error {
+	page, err := serveReads(m, r.editAndRead)
+	switch {
+	case wire.CodeOf(err) == wire.Code_BAD_REQUEST:
+		return c.reportInvalid(r.req, err)
+	case err == nil:
+		c.send(ctx, page)
+	}
+	return err
+}
+
+// editAndRead applies the edits of collections that a read carries, and returns the page that it selects.
+func (r *run) editAndRead(m *message) (page []byte, err error) {
 	if !r.req.onlyReads() {
 		err = applyEdits(r.tx, m.Edits)
 	}
@@ -270,13 +280,7 @@ func (r *run) serveRead(ctx context.Context, c *conn, m *message) (err error) {
 	if err == nil && page == nil {
 		page, err = serveRead(from, m)
 	}
-	switch {
-	case wire.CodeOf(err) == wire.Code_BAD_REQUEST:
-		return c.reportInvalid(r.req, err)
-	case err == nil:
-		c.send(ctx, page)
-	}
-	return err
+	return page, err
 }
 
 // readState returns the session's state as an app sees it: the keys that begin with wire.AppPrefix, without that

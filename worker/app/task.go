@@ -145,7 +145,7 @@ func serveTaskMessage(a *task.Attempt, req *request, x *exchange, m *message) (_
 	case "steps", "step", "commit", "wait":
 		return serveSteps(a.Steps, m)
 	case "read":
-		page, err := serveRead(a, m)
+		page, err := serveReads(m, func(m *message) ([]byte, error) { return serveRead(a, m) })
 		if err != nil {
 			return nil, err
 		}

@@ -471,3 +471,26 @@ def test_invalid_declarations():
     ]:
         with pytest.raises((TypeError, ValueError)):
             mistake()
+
+
+@pytest.mark.parametrize(("serves_further", "messages"), [(True, 3), (False, 300)], ids=["0.8", "0.7"])
+async def test_parallel_reads_share_messages(serves_further, messages):
+    desk, tickets = baton.SessionType("s", ttl=3600), baton.Map("tickets", str)
+    keys = [f"key-{i}" for i in range(300)]
+
+    @desk.query
+    async def get_all(view):
+        return await asyncio.gather(*(tickets.get(view, key) for key in keys))
+
+    def page_of(read):
+        return {"items": [{"key": read["select"]["key"], "value": read["select"]["key"]}]}
+
+    async with connected(desk) as peer:
+        await peer.send(peer.run("get_all", kind="query", state={}))
+        sent = []
+        while (message := await peer.receive())["type"] == "read":
+            sent.append(message)
+            also = {"also": list(map(page_of, message["also"]))} if serves_further and "also" in message else {}
+            await peer.send({"type": "page", "id": message["id"], **page_of(message), **also})
+        assert (message["reply"], len(sent)) == (keys, messages)
+        assert sum("also" in read for read in sent) == (2 if serves_further else 1)

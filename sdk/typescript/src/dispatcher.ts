@@ -260,11 +260,12 @@ export class Dispatcher {
   }
 
   #fetchFor(id: number, cancellation: Cancellation): Fetch {
-    return (selection, edits, isLoad) => {
+    return ({ also, ...selection }, edits, isLoad) => {
       if (cancellation.cancelled) throw cancellation.signal.reason
+      const further = also ? `,"also":${JSON.stringify(also.map(select => ({ select })))}` : ''
       return this.#ask(
         id,
-        `{"type":"read","id":${id},"select":${JSON.stringify(selection)}${isLoad ? ',"load":true' : ''}${edits.length > 0 ? `,"edits":[${edits}]` : ''}}`,
+        `{"type":"read","id":${id},"select":${JSON.stringify(selection)}${further}${isLoad ? ',"load":true' : ''}${edits.length > 0 ? `,"edits":[${edits}]` : ''}}`,
       )
     }
   }

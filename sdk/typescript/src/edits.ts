@@ -12,13 +12,25 @@ export type Fetch = (selection: Selection, edits: readonly string[], isLoad?: bo
 // node accepts from a handler, which take 4 MiB in base64.
 const maxEditBytes = 6 << 20
 
+// The most reads that may accompany another.
+const maxFurtherReads = 256
+
+/** A read that waits for its turn. It sees `seen` edits. Its `page` may have arrived with that of an earlier read. */
+interface Read {
+  selection: Selection
+  seen: number
+  page?: Page
+}
+
 /**
  * Buffers one handler run's edits of collections until the next read or the result carries them to the node. Sends the
- * run's reads one at a time.
+ * run's reads in order. Those that wait together, with no edit between them, share a message.
  */
 export class Edits {
   readonly #fetch: Fetch
   readonly #unsent: string[] = []
+  readonly #waiting: Read[] = []
+  #takesFurtherReads = true
   #sent = 0
   #bytes = 0
   #lastRead: Promise<unknown> | undefined
@@ -39,20 +51,30 @@ export class Edits {
    * call.
    */
   read<T>(selection: Selection, convert: (page: Page) => T): Promise<T> {
-    const seen = this.#sent + this.#unsent.length
+    this.#waiting.push({ selection, seen: this.#sent + this.#unsent.length })
     this.#pendingReads++
     const result = Promise.resolve(this.#lastRead)
-      .then(() => {
-        if (this.#ended)
-          throw runHasEnded(new Error('a collection was read after its handler had returned: await the read'))
-        const edits = this.#unsent.splice(0, seen - this.#sent)
-        this.#sent = seen
-        return this.#fetch(selection, edits)
-      })
+      .then(() => this.#readNext())
       .finally(() => this.#pendingReads--)
       .then(convert)
     this.#lastRead = result.catch(() => {}) // also keeps a read that nobody awaits from ending the process
     return result
+  }
+
+  #readNext(): Page | Promise<Page> {
+    const { selection, seen, page } = this.#waiting.shift()!
+    if (this.#ended)
+      throw runHasEnded(new Error('a collection was read after its handler had returned: await the read'))
+    if (page) return page
+    const edits = this.#unsent.splice(0, seen - this.#sent)
+    this.#sent = seen
+    const further = this.#takesFurtherReads ? this.#waiting.slice(0, maxFurtherReads).filter(r => r.seen === seen) : []
+    if (further.length === 0) return this.#fetch(selection, edits)
+    return this.#fetch({ ...selection, also: further.map(read => read.selection) }, edits).then(first => {
+      this.#takesFurtherReads = first.also !== undefined
+      first.also?.forEach((page, i) => (further[i]!.page = page))
+      return first
+    })
   }
 
   /**

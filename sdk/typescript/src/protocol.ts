@@ -221,6 +221,8 @@ export interface Selection {
   before?: number | undefined
   reverse?: true | undefined
   limit?: number
+  /** Further reads, which travel in the same message. */
+  also?: Selection[]
 }
 
 export interface PageItem {
@@ -237,6 +239,8 @@ export interface Page {
   state?: Record<string, unknown>
   access?: AccessMark
   ended?: boolean
+  /** The pages for the first of `Selection.also`. A node of 0.7 sends no such field. */
+  also?: Page[]
 }
 
 export type NodeMessage =

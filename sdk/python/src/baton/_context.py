@@ -131,7 +131,7 @@ class View(Reader, Generic[S]):
     def state(self) -> S:
         """This run's own copy of the state. A query's changes to it are dropped."""
         if self._state is None:
-            self._state = self._definition.shape.read(self._base)
+            self._state = self._definition.shape.read_lazily(self._base)
         return self._state
 
     @property

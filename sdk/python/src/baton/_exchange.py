@@ -4,16 +4,28 @@ import asyncio
 import inspect
 from collections import deque
 from collections.abc import Callable, Coroutine
-from typing import Any, TypeVar
+from itertools import islice, takewhile
+from typing import Any, NamedTuple, TypeVar
 
 from ._json import encode_plain
 from ._protocol import AppError, Message, RefusedError
 
 T = TypeVar("T")
 
+# The most reads that may accompany another.
+_FURTHER_READS_MAX = 256
+
+
+class _Request(NamedTuple):
+    #: Is empty for a request that only waits for the earlier ones.
+    message: bytes
+    response: asyncio.Future[Message]
+    #: It is a read and nothing else, so it may travel within another.
+    may_accompany: bool
+
 
 class Exchange:
-    """Sends requests one at a time and in order, also if their senders have stopped waiting."""
+    """Sends requests in order, also if their senders have stopped waiting. Reads that wait together share a message."""
 
     def __init__(self, id: int, send: Callable[[bytes], None]) -> None:
         self.id = id
@@ -24,7 +36,9 @@ class Exchange:
         #: Further fields for the next message, of whatever type.
         self.next_fields: Message = {}
         self._send = send
-        self._waiting: deque[tuple[bytes, asyncio.Future[Message]]] | None = None  # the first has been sent
+        self._waiting: deque[_Request] | None = None  # the first has been sent
+        self._takes_further_reads = True
+        self._has_sent_further_reads = False
         self._unstarted: dict[object, tuple[str, Coroutine[Any, Any, Any]]] = {}
 
     @property
@@ -64,7 +78,8 @@ class Exchange:
         if self.cancelled:
             raise asyncio.CancelledError
         self.check_open()
-        return self._enqueue(self.add_next_fields(b'{"type":"%b","id":%d,%b}' % (type, self.id, fields)))
+        may_accompany = type == b"read" and not self.next_fields
+        return self._enqueue(self.add_next_fields(b'{"type":"%b","id":%d,%b}' % (type, self.id, fields)), may_accompany)
 
     def add_next_fields(self, message: bytes) -> bytes:
         """Moves `next_fields` into a message that is about to be sent."""
@@ -81,23 +96,35 @@ class Exchange:
 
     def deliver(self, response: Message) -> None:
         """Takes the response to the request that was sent last."""
-        while self._waiting:
-            if not (future := self._waiting.popleft()[1]).done():
+        if self._has_sent_further_reads and "also" not in response:  # it is a node of 0.7
+            self._takes_further_reads = False
+        responses = deque([response, *response.get("also", ())])
+        while self._waiting and (responses or not self._waiting[0].message):
+            future = self._waiting.popleft().response
+            response = responses.popleft() if responses else response
+            if not future.done():
                 future.set_result(response)
-            if self._waiting and (request := self._waiting[0][0]):
-                return self._send(request)
+        if self._waiting:
+            self._send_first(self._waiting)
+
+    def _send_first(self, waiting: deque[_Request]) -> None:
+        reads = takewhile(lambda request: request.may_accompany, islice(waiting, 1 + _FURTHER_READS_MAX))
+        further = [read.message for read in reads][1:] if self._takes_further_reads else []
+        self._has_sent_further_reads = bool(further)
+        first = waiting[0].message
+        self._send(b'%b,"also":[%b]}' % (first[:-1], b",".join(further)) if further else first)
 
     def cancel(self) -> None:
         self.cancelled = True
         while self._waiting:
-            self._waiting.popleft()[1].cancel()
+            self._waiting.popleft().response.cancel()
 
-    def _enqueue(self, request: bytes) -> asyncio.Future[Message]:
+    def _enqueue(self, message: bytes, may_accompany: bool = False) -> asyncio.Future[Message]:
         future: asyncio.Future[Message] = asyncio.get_running_loop().create_future()
         self._waiting = self._waiting or deque()
-        self._waiting.append((request, future))
+        self._waiting.append(_Request(message, future, may_accompany))
         if len(self._waiting) == 1:
-            self._send(request)
+            self._send(message)
         return future
 
 

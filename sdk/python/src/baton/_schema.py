@@ -52,7 +52,10 @@ class Schema:
         self.exposure = ""
         #: Why a stored value could not be read later, or the empty string.
         self.expiry = ""
+        #: The classes in which code or a setting may make one field depend on another. None stands for all.
+        self.entangled: set[type | None] = set()
         for node, owner, name in _walk(root, {}, ""):
+            self._note_dependence(node, owner, name)
             place = f"{owner['cls'].__name__}.{name}" if owner.get("cls") else "the value"
             if node.get("type") in ("model-field", "dataclass-field", "typed-dict-field"):
                 self._add_field(node, owner, name, place)
@@ -87,6 +90,22 @@ class Schema:
         # Pydantic writes an instance without an annotation by its class, and only these classes know their exclusions.
         if not (issubclass(cls, BaseModel) or is_pydantic_dataclass(cls)):
             self.exposure = _describe_exposure(place)
+
+    def _note_dependence(self, node: Node, owner: Node, name: str) -> None:
+        kind = node.get("type", "")
+        serializer = node.get("serialization", {})
+        if kind in ("model", "dataclass"):
+            keeps_extras = node.get("config", {}).get("extra_fields_behavior") == "allow"
+            if keeps_extras or serializer or any(map(node.get, ("post_init", "custom_init", "root_model"))):
+                self.entangled.add(node["cls"])
+        elif kind.startswith("function-") and (name in ("", "root") or node["function"]["type"] == "with-info"):
+            self.entangled.add(owner.get("cls"))  # a validator of a whole class, or one that gets the other fields
+        elif (
+            serializer.get("is_field_serializer")
+            or any(map(node.get, ("computed_fields", "default_factory_takes_data", "serialization_exclude_if")))
+            or node.get("validation_alias") != node.get("serialization_alias")
+        ):
+            self.entangled.add(owner.get("cls"))
 
     def _note_node(self, node: Node, place: str) -> None:
         kind = node.get("type", "")

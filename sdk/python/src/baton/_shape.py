@@ -14,9 +14,11 @@ from typing import Any, Generic, TypeVar
 
 from pydantic import BaseModel
 
+from . import _lazy
 from ._codec import Codec
 from ._errors import InvalidValueError
 from ._json import encode_plain
+from ._lazy import LazyClass, Postponed
 from ._parts import ABSENT, Path, descendants, field_names, is_record
 from ._state import Changes, State, apply_changes, to_state
 from ._unknown import LOSS, STATE, Ledger
@@ -65,8 +67,30 @@ class Shape(Generic[S]):
             plain = self.codec.dump(value)
             if plain != json.loads(_join(state)):
                 self.codec.check_steady(plain, _join(state))
-            state.is_steady = True
+        state.is_steady = True
         return value
+
+    def read_lazily(self, state: State) -> S:
+        """Is read, but postpones the large fields of a state that has been read whole before."""
+        lazy = self.find_lazy_class(state) if state.is_exact or state.is_steady else None
+        value: S = lazy.load(state)[0] if lazy else self.read(state)
+        return value
+
+    def find_lazy_class(self, state: State) -> LazyClass | None:
+        """Returns None if the state has no large field, or its fields cannot be parsed apart."""
+        return self._lazy_class if max(map(len, state.values()), default=0) >= _lazy.LARGE_BYTES else None
+
+    @functools.cached_property
+    def _lazy_class(self) -> LazyClass | None:
+        default, schema = self.load(State()), self.codec.schema
+        keys = {name: field.key for name, field in schema.fields(type(default)).items()}
+        defaults = self.encode(default)
+        if schema.entangled & {type(default), None} or keys.keys() != self.names or {*keys.values()} != defaults.keys():
+            return None
+        try:
+            return LazyClass(self.load, keys, defaults)
+        except TypeError:
+            return None
 
     def watch(self, state: State, used: set[str]) -> S:
         """Is read, and adds to `used` the key of each field that is then read, or ANY_FIELD if that cannot be told."""
@@ -124,12 +148,19 @@ class Shape(Generic[S]):
 class Draft(Generic[S_co]):
     """The state of one transaction."""
 
-    __slots__ = ("value", "_shape", "_base", "_loaded", "_losses")
+    __slots__ = ("value", "_shape", "_base", "_loaded", "_losses", "_lazy")
 
     def __init__(self, shape: Shape[Any], base: State, ledger: Ledger) -> None:
         self._shape = shape
         self._base = base
-        self.value: S_co = shape.load(base)
+        self.value: S_co
+        #: Is set if the value's large fields are postponed.
+        self._lazy: tuple[LazyClass, Postponed] | None = None
+        if lazy := base.is_exact and shape.find_lazy_class(base):
+            self.value, postponed = lazy.load(base)
+            self._lazy = lazy, postponed
+        else:
+            self.value = shape.load(base)
         #: The dump of the value as it was loaded. It may differ from the base, which another version may have written.
         self._loaded = base
         #: Where no write could give the base again. The keys of the state that have such a place cannot be changed.
@@ -144,8 +175,20 @@ class Draft(Generic[S_co]):
 
     def finish(self, ledger: Ledger) -> tuple[Changes, State | None]:
         """Returns the changes, and the new state if there are any. Raises ValueError if they would lose something."""
+        if not self._lazy:
+            return self._finish(self._base, ledger)
+        # The postponed fields have their defaults in the value and in this base alike, so they do not change.
+        lazy, postponed = self._lazy
+        with lazy.unwatched(self.value):
+            changes, partial = self._finish(postponed.parsed, ledger)
+        if partial is None:
+            return changes, None
+        state = apply_changes(self._base, changes)
+        state.is_exact = partial.is_exact
+        return changes, state
+
+    def _finish(self, base: State, ledger: Ledger) -> tuple[Changes, State | None]:
         shape = self._shape
-        base = self._base
         deleted = self._reset_deleted()
         plain = shape.codec.dump(self.value)
         dump = shape.to_state(self.value, plain)

@@ -15,7 +15,7 @@ class State(dict[str, bytes]):
 
     #: It is known that the state's class writes all of this JSON and no more, so no field is unknown or missing.
     is_exact = False
-    #: It is known that each load gives the same value.
+    #: It is known that the state's class reads it, and that each load gives the same value.
     is_steady = False
 
 
