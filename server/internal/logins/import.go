@@ -188,6 +188,14 @@ func (s *Service) finishImport(ctx context.Context, site string, runUS uint64, a
 	if err != nil {
 		return "", err
 	}
+	// This replica spares the others a look at the logins that it knows to be of this import.
+	ids = slices.DeleteFunc(ids, func(id string) (isOfImport bool) {
+		s.cfg.View(func(st *state.Reader) {
+			login := st.Header(id)
+			isOfImport = login != nil && login.ImportRunUS == runUS
+		})
+		return isOfImport
+	})
 	for batch := range slices.Chunk(ids, wire.EndedLoginsMax) {
 		if _, err := s.endInCells(ctx, batch, func(ids []string) *wire.Command {
 			c := &wire.EndSiteLogins{Site: site, Sessions: ids, ImportRunUs: runUS}

@@ -1,5 +1,4 @@
 // Reads and changes a site's former store.
-import { promisify } from 'node:util'
 import type { SessionData, Store } from 'express-session'
 
 /**
@@ -65,14 +64,14 @@ export async function* listGroups(source: Source): AsyncIterable<Entry[]> {
     all = await listAll(source)
   } catch (error) {
     if (!(error instanceof SyntaxError && source.ids && source.get)) throw error
-    return yield* readOneByOne(source, await promisify(source.ids).call(source), source.get)
+    return yield* readOneByOne(source, await ask<string[]>(done => source.ids!(done)))
   }
   while (all.length > 0) yield all.splice(-requestsAtOnce)
 }
 
 /** Stores return either an object whose keys are the ids, or a list of sessions to which they have added `id`. */
 async function listAll(source: Source): Promise<Entry[]> {
-  const all = await promisify(source.all!).call(source)
+  const all = await ask<SessionData[] | Record<string, SessionData> | null>(done => source.all!(done))
   if (!Array.isArray(all)) return Object.entries(all ?? {})
   return all.map(({ id, ...session }: SessionData & { id?: unknown }) => {
     if (typeof id === 'string') return [id, session as SessionData]
@@ -83,10 +82,9 @@ async function listAll(source: Source): Promise<Entry[]> {
 }
 
 /** Finds the sessions whose malformed JSON has failed `all`. */
-async function* readOneByOne(source: Source, ids: string[], get: Store['get']): AsyncIterable<Entry[]> {
+async function* readOneByOne(source: Source, ids: string[]): AsyncIterable<Entry[]> {
   const read = (id: string) =>
-    promisify(get)
-      .call(source, id)
+    getSession(source, id)
       .catch(error => (error instanceof SyntaxError ? new Error('it is not valid JSON') : Promise.reject(error)))
   while (ids.length > 0) {
     const group = await Promise.all(ids.splice(-requestsAtOnce).map(async id => [id, await read(id)]))
@@ -94,16 +92,25 @@ async function* readOneByOne(source: Source, ids: string[], get: Store['get']): 
   }
 }
 
+/** `promisify` would print a warning for the stores that also return a promise, as connect-redis does. */
+function ask<T = void>(call: (done: (error?: unknown, value?: T) => void) => unknown): Promise<T> {
+  return new Promise((resolve, reject) => call((error, value) => (error ? reject(error) : resolve(value as T))))
+}
+
+function getSession(source: Source, id: string): Promise<SessionData | null> {
+  return ask(done => source.get!(id, done))
+}
+
 export function destroySession(source: Source, id: string): Promise<void> {
   if (!source.destroy) throw new TypeError('pass a former store that has the method destroy')
-  return promisify(source.destroy).call(source, id)
+  return ask(done => source.destroy!(id, done))
 }
 
 /** A cookie without `maxAge` has no date, so only Redis itself can be told when such a session ends. */
 export async function setSession(source: Source, id: string, session: SessionData, leftMs: number): Promise<void> {
   if (!source.set) throw new TypeError('pass a former store that has the method set')
   session.cookie.expires &&= new Date(Date.now() + leftMs)
-  await promisify(source.set).call(source, id, session)
+  await ask(done => source.set!(id, session, done))
   const client = source.client as RedisClient | undefined
   if (typeof source.prefix === 'string')
     await (client?.pExpire ?? client?.pexpire)?.call(client, source.prefix + id, leftMs)
@@ -122,7 +129,7 @@ export async function findTimeLeft(source: Source, id: string, session: SessionD
   if (!session.cookie?.expires) return 0
   const leftMs = new Date(session.cookie.expires).getTime() - Date.now()
   if (leftMs > 0) return leftMs
-  return source.get && (await promisify(source.get).call(source, id)) ? 0 : undefined
+  return source.get && (await getSession(source, id)) ? 0 : undefined
 }
 
 /** Versions 7 and 8 of connect-redis wrap their client in an object that cannot read a TTL. */
