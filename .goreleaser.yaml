@@ -1,4 +1,4 @@
-# Run `make release`, which also builds the packages for npm, Python and Helm.
+# Run `make release`, which also builds the packages for Go, npm, Python and Helm.
 version: 2
 project_name: baton
 

@@ -41,7 +41,7 @@ RELEASE = $(or $(VERSION),$(shell sed -n 's/^appVersion: //p' deploy/helm/baton/
 TOOLS ?= $(CURDIR)/bin/tools
 
 .PHONY: release
-release: ## archives, packages and the Helm chart in dist/, with checksums
+release: ## archives, packages, the clients and the Helm chart in dist/, with checksums
 	TOOLS=$(TOOLS) deploy/package/release.sh $(RELEASE)
 
 .PHONY: release-native

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"regexp"
 	"runtime/debug"
 	"strings"
 
@@ -32,13 +33,24 @@ func readBuildInfo() *debug.BuildInfo {
 func describeVersion(info *debug.BuildInfo) string {
 	// In a clone of Baton, Go derives a version from the tags that the clone happens to have, such as v0.0.0-….
 	isClone := info.Main.Path == modulePath && info.Main.Sum == ""
-	if v := info.Main.Version; v != "" && v != "(devel)" && !isClone {
+	if v := info.Main.Version; v != "" && v != "(devel)" && !isClone && findUntaggedCommit(info) == "" {
 		return strings.TrimPrefix(v, "v")
 	}
 	if rev, dirty := findRevision(info); rev != "" {
 		return fmt.Sprintf("%s+dev.%.8s%s", sourceVersion, rev, dirty)
 	}
 	return sourceVersion + "+dev"
+}
+
+// pseudoVersion matches the version that Go gives to a commit without a tag.
+var pseudoVersion = regexp.MustCompile(`[-.]\d{14}-([0-9a-f]{12})$`)
+
+// findUntaggedCommit returns the commit of Baton that `go install` has built, or "" if Go names it by a tag.
+func findUntaggedCommit(info *debug.BuildInfo) string {
+	if m := pseudoVersion.FindStringSubmatch(info.Main.Version); m != nil && info.Main.Path == modulePath {
+		return m[1]
+	}
+	return ""
 }
 
 // stampedCommit is set by the linker in a release; see .goreleaser.yaml.
@@ -62,7 +74,7 @@ func findRevision(info *debug.BuildInfo) (rev, dirty string) {
 			dirty = "-dirty"
 		}
 	}
-	return rev, dirty
+	return cmp.Or(rev, findUntaggedCommit(info)), dirty
 }
 
 func newVersionCmd(con *console, version string) *cobra.Command {

@@ -13,6 +13,7 @@ func TestVersionOfBuild(t *testing.T) {
 	commit := []debug.BuildSetting{{Key: "vcs.revision", Value: "5f0c2a91d37b8e46"}}
 	changed := append([]debug.BuildSetting{{Key: "vcs.modified", Value: "true"}}, commit...)
 	clone := debug.Module{Path: modulePath, Version: "v0.0.0-20260301140500-5f0c2a91d37b"}
+	installed := debug.Module{Path: modulePath, Version: "v0.4.2-0.20260301140500-5f0c2a91d37b", Sum: "h1:a"}
 	for _, c := range []struct {
 		what string
 		info debug.BuildInfo
@@ -22,6 +23,7 @@ func TestVersionOfBuild(t *testing.T) {
 		{"a changed clone", debug.BuildInfo{Main: clone, Settings: changed}, sourceVersion + "+dev.5f0c2a91-dirty"},
 		{"source without Git", debug.BuildInfo{Main: debug.Module{Path: modulePath, Version: "(devel)"}}, sourceVersion + "+dev"},
 		{"go install", debug.BuildInfo{Main: debug.Module{Path: modulePath, Version: "v0.4.1", Sum: "h1:a"}}, "0.4.1"},
+		{"go install without a tag", debug.BuildInfo{Main: installed}, sourceVersion + "+dev.5f0c2a91"},
 		{"another module", debug.BuildInfo{Main: debug.Module{Path: "example.com/shop", Version: "v2.1.0"}, Settings: commit}, "2.1.0"},
 	} {
 		if got := describeVersion(&c.info); got != c.want {

@@ -1,6 +1,7 @@
 #!/bin/sh
 # release.sh VERSION [OS_ARCH] builds a release in dist/, and publishes nothing. With OS_ARCH it
-# builds only that target's archive and Linux packages. Missing programs are installed in TOOLS.
+# builds only that target's archive and Linux packages, and the clients only if CLIENTS is set.
+# Missing programs are installed in TOOLS.
 set -eu
 cd "$(dirname "$0")/../.."
 export RELEASE="$1"
@@ -21,18 +22,37 @@ need() {
 # A snapshot takes its version from RELEASE, so it needs neither a tag nor a remote.
 build() { goreleaser release --snapshot --clean --parallelism 1 --timeout 1h --config "$1"; }
 
+# pack_go_module archives the committed module as the files of a module proxy. Go itself writes them, so their checksums
+# are those of the release's tag.
+pack_go_module() (
+  module=$(sed -n 's/^module //p' go.mod)
+  work=$(mktemp -d)
+  trap 'rm -rf "$work"' EXIT
+  git clone -q --bare --no-tags . "$work/git"
+  git -C "$work/git" update-ref "refs/tags/v$RELEASE" HEAD
+  cd "$work"
+  GIT_CONFIG_COUNT=1 GIT_CONFIG_KEY_0="url.file://$work/git.insteadOf" GIT_CONFIG_VALUE_0="https://$module" \
+    GOPRIVATE=$module GONOPROXY=$module GOMODCACHE=$work/cache GOFLAGS=-modcacherw go mod download "$module@v$RELEASE"
+  mkdir -p "baton-go/$module/@v"
+  for file in list "v$RELEASE.info" "v$RELEASE.mod" "v$RELEASE.zip"; do
+    cp "cache/cache/download/$module/@v/$file" "baton-go/$module/@v"
+  done
+  tar -czf "$dist/baton-go-$RELEASE.tar.gz" baton-go
+)
+
+dist=$PWD/dist
 need goreleaser goreleaser
 if [ -n "$target" ]; then
   sed "s/targets: .*/targets: [$target]/" .goreleaser.yaml | build -
-  exit
+  [ -n "${CLIENTS:-}" ] || exit 0
+else
+  need helm kubernetes-helm
+  build .goreleaser.yaml
+  helm package deploy/helm/baton --version "$RELEASE" --app-version "$RELEASE" --destination "$dist"
 fi
-need helm kubernetes-helm
 need npm nodejs
 need hatchling hatchling
-
-build .goreleaser.yaml
-dist=$PWD/dist
-helm package deploy/helm/baton --version "$RELEASE" --app-version "$RELEASE" --destination "$dist"
+pack_go_module
 (cd sdk/typescript && npm install --no-fund --no-audit --no-package-lock --silent && npm pack --silent --pack-destination "$dist")
 (cd sdk/python && hatchling build -d "$dist")
 cd "$dist"

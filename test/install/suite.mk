@@ -3,7 +3,9 @@ ISOLATED = PATH="$(TOOLS)/kubernetes/bin:$$PATH" BATON_DIST=$(CURDIR)/dist $(GO)
   -exec 'unshare --net --uts --mount --pid --fork --kill-child --mount-proc' ./test/install
 
 .PHONY: test-install
-test-install: release-native ## a first cluster from the release's archive, on three machines that are network namespaces; needs root and iproute2
+test-install: export CLIENTS = 1
+test-install: release-native python-tools ## each install line for the last commit, with a login through each store; a first cluster in network namespaces; needs root and iproute2
+	BATON_DIST=$(CURDIR)/dist $(GO) test -count=1 -v -timeout 30m ./test/install -run 'TestInstallLines|TestProjectSurvives'
 	$(ISOLATED) -run 'TestFirstCluster|TestDebianPackage'
 
 .PHONY: test-helm
