@@ -78,15 +78,14 @@ func TestApplicationsLinkNoDemo(t *testing.T) {
 		module+"/lab/demo", module+"/lab/workload", module+"/batontest/testengine")
 }
 
-// TestNewProjectHasItsPackages: a Go project of baton new copies only some folders of this module.
-func TestNewProjectHasItsPackages(t *testing.T) {
-	makefile := readText(t, os.DirFS(root), "lab/scaffold/templates/go/Makefile.tmpl")
-	_, copied, _ := strings.Cut(makefile, "\nPACKAGES = ")
-	copied, _, _ = strings.Cut(copied, "\n\n")
+// TestFormerProjectHasItsPackages: a Go project that 0.7 has written copies a fixed list of folders when it updates Baton.
+func TestFormerProjectHasItsPackages(t *testing.T) {
+	const copied = "admin backend backup batontest cells cli cluster director fsm gateway handlers internal lab " +
+		"membership migrate pki rpcnet server store worker"
 	for _, path := range goList(t, "-deps", "./cli", "./backend", "./batontest") {
 		pkg, isOurs := strings.CutPrefix(path, module+"/")
 		if folder, _, _ := strings.Cut(pkg, "/"); isOurs && !contains(copied, folder) {
-			t.Errorf("a new project lacks %s: add %s to PACKAGES in its template", pkg, folder)
+			t.Errorf("a project of 0.7 lacks %s: tell its users in the changelog to add %s to PACKAGES, and add it here", pkg, folder)
 		}
 	}
 }
