@@ -73,9 +73,10 @@ async def alarm(tx: Tx, count: int) -> None:
 
 
 @py.call
-async def tell(tx: Tx, count: int) -> None:
+async def tell(tx: Tx, count: int) -> int:
     for i in range(count):
-        tx.send("py:receiver", visit, i, open=True)
+        tx.send(tx.session, visit, i)
+    return tx.state.visits + count
 
 
 @py.call
@@ -98,7 +99,7 @@ async def count_visit(tx: Tx, outcome: baton.Outcome[None]) -> None:
 @py.call
 async def work(tx: Tx, count: int) -> int:
     tx.start_task(steps, count)
-    return tx.state.visits
+    return tx.state.visits + 1
 
 
 baton.serve(py).run()

@@ -21,13 +21,14 @@ const ts = defineSession({
     put: (tx, count: number) => numbers(count).forEach(i => tx.stock.set(`key-${i}`, newItem(i, ++tx.state.visits))),
     push: (tx, count: number) => numbers(count).forEach(i => tx.push('item', newItem(i))),
     alarm: (tx, count: number) => numbers(count).forEach(i => tx.setAlarm('ring', { key: `${i}`, afterMs: 600_000 })),
-    tell(tx, count: number): void {
-      for (let i = 0; i < count; i++) tx.send('ts:receiver', { open: true }).visit()
+    tell(tx, count: number): number {
+      for (let i = 0; i < count; i++) tx.send(tx.session).visit!()
+      return tx.state.visits + count
     },
     tag: (tx, count: number) => tx.setListing({ tags: numbers(count).map(i => `tag-${i}`), order: ++tx.state.visits }),
     work(tx, count: number): number {
       tx.startTask('steps', count)
-      return tx.state.visits
+      return tx.state.visits + 1
     },
   },
   queries: {

@@ -48,7 +48,7 @@ func measureAll(ctx context.Context, r *harness.Run) error {
 	}
 	table := tabwriter.NewWriter(os.Stdout, 0, 0, 2, ' ', 0)
 	defer table.Flush()
-	fmt.Fprintln(table, "processor time in ms\tsize\tcaller\tapps\tnodes")
+	fmt.Fprintln(table, "ms for one operation\tsize\tcaller\tapps\tnodes\telapsed")
 	for i, op := range slices.Concat(loginOperations, keyOperations, redisOperations, appOperations("ts"), appOperations("py")) {
 		for _, size := range op.sizes {
 			if !wanted.MatchString(op.name) {
@@ -59,7 +59,7 @@ func measureAll(ctx context.Context, r *harness.Run) error {
 			if err != nil {
 				return fmt.Errorf("%s, at %d: %w", op.name, size, err)
 			}
-			fmt.Fprintf(table, "%s\t%d\t%.2f\t%.2f\t%.2f\n", op.name, size, ms[0], ms[1], ms[2])
+			fmt.Fprintf(table, "%s\t%d\t%.2f\t%.2f\t%.2f\t%.2f\n", op.name, size, ms[0], ms[1], ms[2], ms[3])
 		}
 	}
 	return nil
@@ -73,7 +73,8 @@ func measureIdle(ctx context.Context, s *stage) (harness.Figures, error) {
 	return harness.PerOperation(ctx, s.meters(), func() (int, error) { return 1, harness.Sleep(ctx, time.Second) })
 }
 
-// measure returns the median of each meter over the turns, in milliseconds and without the idle time.
+// measure returns the median of each meter over the turns, without the idle time, and that of the elapsed time. All are
+// in milliseconds.
 func (op operation) measure(
 	ctx context.Context,
 	s *stage,
@@ -96,7 +97,7 @@ func (op operation) measure(
 	if _, _, err := repeat(o.WarmUp); err != nil {
 		return nil, err
 	}
-	turns := make([][]float64, len(idle))
+	turns := make([][]float64, len(idle)+1)
 	for range o.Turns {
 		var each time.Duration
 		figures, err := harness.PerOperation(ctx, s.meters(), func() (runs int, err error) {
@@ -109,6 +110,7 @@ func (op operation) measure(
 		for i, f := range figures {
 			turns[i] = append(turns[i], max(f.Value-idle[i].Value*each.Seconds(), 0)/1000)
 		}
+		turns[len(idle)] = append(turns[len(idle)], each.Seconds()*1000)
 	}
 	medians := make([]float64, len(turns))
 	for i, ms := range turns {

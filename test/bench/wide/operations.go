@@ -153,7 +153,7 @@ func appOperations(language string) (ops []operation) {
 		{"sets, items", "put", "put", counts},
 		{"pushes", "visit", "push", counts},
 		{"alarms set", "visit", "alarm", counts},
-		{"messages to another session", "visit", "tell", []int{1, 20}},
+		{"messages to itself", "visit", "tell", []int{1, 20}},
 		{"listing, tags", "visit", "tag", []int{1, 8}},
 		{"workflow, steps", "visit", "work", []int{1, 20}},
 	} {
@@ -165,8 +165,8 @@ func appOperations(language string) (ops []operation) {
 				switch m.method {
 				case "visits", "get":
 					run = func() error { return last(session.Query(ctx, m.method, input)) }
-				case "work":
-					run = func() error { return runWorkflow(ctx, session, input) }
+				case "work", "tell":
+					run = func() error { return callAndAwait(ctx, session, m.method, input) }
 				}
 				return run, errors.Join(session.Open(ctx, backend.OpenOptions{}), last(session.Call(ctx, m.fill, input)))
 			}},
@@ -175,10 +175,13 @@ func appOperations(language string) (ops []operation) {
 	return ops
 }
 
-// runWorkflow returns when the task has ended, which counts as a visit. Its queries count in the result.
-func runWorkflow(ctx context.Context, session backend.Session, input []byte) error {
-	before, err := session.Call(ctx, "work", input)
-	for now := before; err == nil && string(now.Payload) == string(before.Payload); {
+// callAndAwait calls a method that starts work, and returns the visits that the session will have afterwards. It waits for those,
+// and its queries count in the result.
+func callAndAwait(ctx context.Context, session backend.Session, method string, input []byte) error {
+	ctx, cancel := context.WithTimeout(ctx, 15*time.Second)
+	defer cancel()
+	want, err := session.Call(ctx, method, input)
+	for now := (baton.Reply{}); err == nil && string(now.Payload) != string(want.Payload); {
 		time.Sleep(20 * time.Millisecond)
 		now, err = session.Query(ctx, "visits", input)
 	}

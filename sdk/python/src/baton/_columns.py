@@ -21,6 +21,7 @@ from ._parts import field_names
 #: The classes for which == is enough.
 _LEAVES = SCALARS | {float, bytes, Decimal, UUID, date, timedelta}
 _get_fold = attrgetter("fold")
+_get_extra = attrgetter("model_extra")
 
 #: Compares two lists whose elements all have one class. Its third argument is that of are_surely_same.
 _Check = Callable[[list[Any], list[Any], bool], bool]
@@ -59,6 +60,8 @@ def _check_for(cls: Any) -> _Check:
     if not names or (issubclass(cls, BaseModel) and cls.model_config.get("extra") == "allow"):
         return lambda values, backs, are_equal: False
     get_fields = attrgetter(*names) if len(names) > 1 else attrgetter(*names, *names)  # one name gives no tuple
+    if issubclass(cls, BaseModel) and cls.model_post_init is BaseModel.model_post_init:  # it has no private attribute
+        return functools.partial(_check_plain_models, get_fields, cls.__eq__ is BaseModel.__eq__)
     if issubclass(cls, BaseModel):
         return functools.partial(_check_models, get_fields, cls.__eq__ is BaseModel.__eq__)
     return functools.partial(_check_dataclasses, get_fields)
@@ -72,6 +75,16 @@ def _check_dicts(values: list[Any], backs: list[Any], are_equal: bool) -> bool:
     return _check_sequences(values, backs, False) and are_surely_same(
         _flatten(map(dict.values, values)), _flatten(map(dict.values, backs)), are_equal
     )
+
+
+def _check_plain_models(
+    get_fields: Any, has_base_eq: bool, values: list[Any], backs: list[Any], are_equal: bool
+) -> bool:
+    """Does without the __eq__ of BaseModel, which is slow."""
+    if any(map(_get_extra, values)) or any(map(_get_extra, backs)):
+        return False
+    fields, others = _flatten(map(get_fields, values)), _flatten(map(get_fields, backs))
+    return are_surely_same(fields, others, are_equal and has_base_eq)
 
 
 def _check_models(get_fields: Any, has_base_eq: bool, values: list[Any], backs: list[Any], are_equal: bool) -> bool:
