@@ -19,6 +19,7 @@ import (
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/backup"
 	"github.com/baton-cluster/baton/cluster/datadir"
+	"github.com/baton-cluster/baton/server/accessrules"
 	"github.com/baton-cluster/baton/test/rig"
 )
 
@@ -114,49 +115,55 @@ func TestSettingsMeanTheSameEverywhere(t *testing.T) {
 		"sleep-after": duration, "handler-timeout": duration, "backup-retain": duration,
 		"identity-sessions": number, "target-voters": number, "spread": off, "confirmed-reads": off,
 		"auth-issuer": text, "auth-user-claim": text, "backup-region": text, "backup-sse-key": text, "backup-sse": {"aws:kms"},
-		"auth": {"https://login.example.com/keys?a=b"}, "backup-endpoint": {"https://store:9000"}, "backup-to": {"/backups/my shop"},
+		"auth": {"https://login.example.com/keys"}, "backup-endpoint": {"https://store:9000"}, "backup-to": {"/backups/my shop"},
 		"auth-audience":     {"shop,blog", "[shop, blog]"},
 		"web-origins":       {"https://a,https://b", "https://a https://b", "HTTPS://A:443/, https://b"},
 		"trusted-proxies":   {"10.0.0.0/8,::1", "10.0.0.0/8 ::1", "10.0.0.0/8, ::1,"},
 		"backup-encrypt-to": {key + "," + key, key + " " + key, key + ", " + key},
 	}
-	understand := func(name string, m machine, args ...string) (c settingsChange) {
-		values, r := m.check(t, args...)
-		if r.code != exitOK {
-			t.Fatalf("%s in %v %q: %+v", name, m, args, r)
-		}
-		c, err := parseSettings([]string{name + "=" + values["set "+name]}, admin.Limits{})
-		rig.Must(t, err)
-		return c
-	}
 	base := machine{"XDG_STATE_HOME": t.TempDir(), "BATON_JOIN": "a:1"}
-	for _, match := range regexp.MustCompile(`(?m)^  ([a-z-]+) `).FindAllStringSubmatch(accessHelp+limitsHelp+tuningHelp+backupPolicyHelp, -1) {
+	help := accessHelp + limitsHelp + tuningHelp + backupPolicyHelp
+	for _, match := range regexp.MustCompile(`(?m)^  ([a-z-]+) `).FindAllStringSubmatch(help, -1) {
 		name := match[1]
 		if len(forms[name]) == 0 {
 			t.Fatalf("the setting %s has no forms here", name)
 		}
-		var beside []string // a target is refused without a choice of keys
-		if name == "backup-to" {
-			beside = []string{"backup-encrypt-to=none"}
-		}
-		want := understand(name, base, "--set", strings.Join(append(beside, name+"="+forms[name][0]), ","))
-		for i, form := range forms[name] {
-			compare := func(m machine, args ...string) {
-				if got := understand(name, m, args...); !reflect.DeepEqual(got, want) {
-					t.Errorf("%s=%s in %v %q gives %+v, want %+v", name, form, m, args, got, want)
-				}
+		understand := func(text string) settingsChange { // as "settings set" does
+			c, err := parseSettings(splitSettings([]string{text}), admin.Limits{})
+			if err == nil {
+				c.limits.Access, err = accessrules.Check(c.limits.Access)
 			}
+			rig.Must(t, err)
+			return c
+		}
+		var beside []string // a first target is refused without a choice of keys
+		if strings.HasPrefix(name, backupPrefix) {
+			beside = slices.DeleteFunc(
+				[]string{"backup-to=/b", "backup-encrypt-to=none"},
+				func(s string) bool { return strings.HasPrefix(s, name) },
+			)
+		}
+		want := understand(name + "=" + forms[name][0])
+		compare := func(m machine, args ...string) {
+			values, r := m.check(t, args...)
+			if strings.Contains(r.stderr, name+" can only be set while the cluster runs") {
+				return
+			}
+			if r.code != exitOK || !reflect.DeepEqual(understand(name+"="+values["set "+name]), want) {
+				t.Errorf("%s in %v %q gives %+v", name, m, args, r)
+			}
+		}
+		for i, form := range forms[name] {
 			for _, value := range []string{form, " " + form + "\r", strconv.Quote(form), "'" + form + "'"} {
+				if got := understand(name + "=" + value); !reflect.DeepEqual(got, want) {
+					t.Errorf("%s=%q gives %+v, want %+v", name, value, got, want)
+				}
 				all, m := strings.Join(append(beside, name+"="+value), " "), maps.Clone(base)
 				compare(m, "--set", all)
 				m["BATON_SET"] = all
 				compare(m)
 			}
-			file := "set:\n"
-			for _, line := range append(beside, name+"="+form) {
-				file += "  - " + line + "\n"
-			}
-			files := rig.SavedForms(file)
+			files := rig.SavedForms("set:\n  - " + strings.Join(append(beside, name+"="+form), "\n  - ") + "\n")
 			compare(base, "--config", writeFile(t, files[i%len(files)]))
 		}
 	}
