@@ -57,7 +57,8 @@ func (s *Store) convert(from Source, token string, data []byte) (l backend.Impor
 		return l, err
 	}
 	c, user, err := s.divide(deadline, values)
-	if l.User = user; err != nil {
+	l.User = user
+	if err != nil {
 		return l, err
 	}
 	var save backend.Save

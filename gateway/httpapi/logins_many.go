@@ -193,7 +193,8 @@ func (x *exchange) serveMatchLogins() error {
 	}
 	page := matchesPage{loginop.Done, m.Cluster, m.ImportedUS / 1000, m.Users, make([]*matchedLogin, len(m.Logins))}
 	for i, res := range m.Logins {
-		if l := res.Login; res.Outcome == loginop.Done {
+		if res.Outcome == loginop.Done {
+			l := res.Login
 			leftMS := max(res.LeftUS/1000, 1) // many stores take 0 for no expiry
 			page.Logins[i] = &matchedLogin{User: l.GetUser(), LeftMS: leftMS, Fields: fieldsOf(l), Value: l.GetValue().GetData()}
 		}

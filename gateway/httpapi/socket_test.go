@@ -67,6 +67,15 @@ func testLoginImport(t *testing.T, b client) {
 	}
 	b.with("Idempotency-Key", "logout").expect("200", moved+"end", `{"cookie":"former","loaded_user":"ada"}`)
 	b.expect("409 condition_failed", moved+"import", `{}`)
+
+	unknown := fmt.Sprintf(`{"hashes":["%s="]}`, strings.Repeat("A", 43))
+	b.expect("400 bad_request", moved+"match", `{"hashes":["AA=="]}`)
+	if r := b.at(1).expect("200", moved+"match", unknown); !strings.Contains(r.body, `"logins":[null]`) {
+		t.Errorf("an unknown hash has the match %s", r.body)
+	}
+	b.expect("200", moved+"leave", `{}`)
+	b.expect("409 condition_failed", moved+"match", unknown)
+	b.expect("409 condition_failed", moved+"load", `{"cookie":"any"}`)
 }
 
 // socket is a back end's socket that has one request at a time.

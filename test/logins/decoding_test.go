@@ -21,7 +21,8 @@ type countingCodec struct {
 }
 
 func (c *countingCodec) Decode(data []byte) (time.Time, map[string]any, error) {
-	if c.decoded++; c.isBroken {
+	c.decoded++
+	if c.isBroken {
 		data = nil
 	}
 	return c.GobCodec.Decode(data)

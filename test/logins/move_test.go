@@ -112,7 +112,8 @@ func (m *move) moveBack(t *testing.T) {
 	steps := [][]string{{"logout"}, {"cart 2", "put tab 2"}, {"delete user"}, {"renew"}, nil}
 	forEach(t, len(m.browsers), func(i int) error {
 		b := m.browsers[i]
-		if b.site = m.baton; steps[i%5] == nil {
+		b.site = m.baton
+		if steps[i%5] == nil {
 			return nil
 		}
 		return b.fetch(steps[i%5]...).err

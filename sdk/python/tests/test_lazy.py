@@ -6,7 +6,16 @@ import pickle
 from typing import Annotated
 
 import pytest
-from pydantic import AfterValidator, BaseModel, Field, TypeAdapter, computed_field, field_serializer, field_validator, model_validator
+from pydantic import (
+    AfterValidator,
+    BaseModel,
+    Field,
+    TypeAdapter,
+    computed_field,
+    field_serializer,
+    field_validator,
+    model_validator,
+)
 
 from baton._shape import Draft, Shape
 from baton._state import State, apply_changes

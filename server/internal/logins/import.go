@@ -23,7 +23,8 @@ func (s *Service) Import(ctx context.Context, from loginop.Sender, step *loginop
 		return res, err
 	}
 	site, err := s.readSite(ctx, from.Site)
-	switch res.Run, res.Confirms = cmp.Or(step.Run, site.newRunUS), site.isFinal; {
+	res.Run, res.Confirms = cmp.Or(step.Run, site.newRunUS), site.isFinal
+	switch {
 	case err != nil:
 	case site.hasServed: // each cell refuses by itself too, but does not know of a logout that another cell has served
 		err = &wire.Error{Code: wire.Code_CONDITION_FAILED}

@@ -92,7 +92,8 @@ func (a allCells) restoreMany(ctx context.Context, req admin.RestoreSteps) ([]ad
 			}
 			results, err := callCell(ctx, a.o, cell, admin.MethodRestoreMany, part)
 			for n, i := range indexes {
-				if setFailure(&out[i], err); err == nil {
+				setFailure(&out[i], err)
+				if err == nil {
 					out[i] = results[n]
 				}
 			}

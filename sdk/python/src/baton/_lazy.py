@@ -50,7 +50,9 @@ class LazyClass:
 
     def load(self, state: State) -> tuple[Any, Postponed]:
         """Returns a new object. Each field of the state must be known to be valid."""
-        fields = {name: (key, state[key]) for name, key in self._keys.items() if len(state.get(key, b"")) >= LARGE_BYTES}
+        fields = {
+            name: (key, state[key]) for name, key in self._keys.items() if len(state.get(key, b"")) >= LARGE_BYTES
+        }
         postponed = Postponed(State(state | {key: self._defaults[key] for key, _ in fields.values()}), fields)
         value = self._load(postponed.parsed)
         if fields:

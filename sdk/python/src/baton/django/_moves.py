@@ -69,7 +69,7 @@ def import_logins(
             for key, session in source.read(keys).items():
                 try:
                     yield convert(key, session)
-                except Exception as error:
+                except Exception as error:  # noqa: BLE001 - USER and a pickled class can raise anything
                     if not (skip_unreadable and isinstance(error, UnreadableRowError)):
                         skip(key, _find_user(session) or "", error)
 
@@ -159,7 +159,7 @@ def _walk(
         try:
             data = merge(serializer, login.value, login.fields)
             row = source.encode_row(data)
-        except Exception as error:
+        except Exception as error:  # noqa: BLE001 - a pickled class can raise anything
             if on_skip:
                 on_skip(_skip_error(key, login.user, error))
             return False
@@ -195,7 +195,7 @@ def _find_user(session: FormerSession) -> str | None:
     """Returns None if the session is so odd that it has no user, and is not anonymous either."""
     try:
         return None if isinstance(session.data, Exception) else user_of(load_options(), session.data)
-    except Exception:
+    except Exception:  # noqa: BLE001 - USER can raise anything
         return None
 
 

@@ -56,7 +56,7 @@ def have_same_fields(a: dict[str, Any], b: dict[str, Any]) -> bool:
     names = sorted(b, key=lambda name: type(b[name]) not in _JSON_SCALARS)  # the cheap ones first
     try:
         return a.keys() == b.keys() and all(encode(a[name]) == encode(b[name]) for name in names)
-    except Exception:  # SESSION_SERIALIZER takes more types than JSON does
+    except (TypeError, ValueError, AttributeError, pickle.PickleError):  # SESSION_SERIALIZER may take more types
         return False
 
 
