@@ -117,7 +117,8 @@ func handleSlowRuns(mux *handlers.Mux) {
 	// runs returns the counts, and resets them unless a handler is running.
 	mux.HandleRead("runs", func(v *handlers.View, _ []byte) (reply []byte, err error) {
 		count(v.Session(), func(r *runs) {
-			if reply, err = json.Marshal(r); r.Begun == r.Cancelled+r.Ended {
+			reply, err = json.Marshal(r)
+			if r.Begun == r.Cancelled+r.Ended {
 				*r = runs{}
 			}
 		})
