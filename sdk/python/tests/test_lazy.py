@@ -6,6 +6,9 @@ import pickle
 from typing import Annotated
 
 import pytest
+from baton._shape import Draft, Shape
+from baton._state import State, apply_changes
+from baton._unknown import Ledger
 from pydantic import (
     AfterValidator,
     BaseModel,
@@ -16,10 +19,6 @@ from pydantic import (
     field_validator,
     model_validator,
 )
-
-from baton._shape import Draft, Shape
-from baton._state import State, apply_changes
-from baton._unknown import Ledger
 
 parsed = []
 Line = Annotated[str, AfterValidator(lambda line: parsed.append(line) or line)]

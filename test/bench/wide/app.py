@@ -2,9 +2,8 @@
 
 import asyncio
 
-from pydantic import BaseModel
-
 import baton
+from pydantic import BaseModel
 
 
 class Item(BaseModel):
