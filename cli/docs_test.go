@@ -127,7 +127,7 @@ func userTexts(t *testing.T) map[string]string {
 			return err
 		}
 		if d.IsDir() {
-			if slices.Contains([]string{".git", "bin", "dist", "run", "test", "tools", "findings", "testdata", "node_modules"}, d.Name()) {
+			if slices.Contains([]string{".git", "bin", "dist", "run", "test", "tools", "testdata", "node_modules"}, d.Name()) {
 				return fs.SkipDir
 			}
 			return nil

@@ -215,8 +215,8 @@ func (l *walLog) GetLog(index uint64, out *raft.Log) error {
 	}
 	err = l.WAL.GetLog(index, out)
 	if errors.Is(err, os.ErrClosed) {
-		// A truncation has removed the segment between the library's lookup and its
-		// read. Retry: the entry is now elsewhere, or gone.
+		// A truncation has removed the segment between the lookup and the read of
+		// raft-wal 0.4.1. Retry: the entry is now elsewhere, or gone.
 		err = l.WAL.GetLog(index, out)
 	}
 	if err != nil {

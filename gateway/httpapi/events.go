@@ -57,7 +57,7 @@ func (e *eventWriter) writeRetry(overLimit bool) {
 }
 
 // writePosition sets the client's last event id. It sends an event, because Firefox 153 ignores an id
-// that has no data; see findings/firefox-sse-id-without-data.sh.
+// that has no data, and then reconnects without Last-Event-ID.
 func (e *eventWriter) writePosition(id wire.PushCursor) {
 	fmt.Fprintf(e, "id: %v\nevent: position\ndata: {}\n\n", id)
 }

@@ -89,7 +89,7 @@ var (
 	}
 	// printingDirs holds the further packages whose JSON reaches users.
 	printingDirs = []string{"backup/restore", "gateway/redis", "server/recovery"}
-	skippedDirs  = []string{"bin", "examples", "findings", "lab", "node_modules", "sdk", "test", "testdata", "tools", ".git"}
+	skippedDirs  = []string{"bin", "examples", "lab", "node_modules", "sdk", "test", "testdata", "tools", ".git"}
 )
 
 func (n names) addGoSource(t *testing.T) {

@@ -154,7 +154,7 @@ func (g *inboundGuard) handleSnapshot(rpc raft.RPC, req *raft.InstallSnapshotReq
 	})
 }
 
-// installSnapshot delivers the leader's snapshot, and keeps this server from taking its own meanwhile. Raft treats
+// installSnapshot delivers the leader's snapshot, and keeps this server from taking its own meanwhile. Raft 1.8.0 treats
 // whichever snapshot finishes last as the newest. If that were the older local one, its last index would go back.
 func (g *inboundGuard) installSnapshot(rpc raft.RPC, req *raft.InstallSnapshotRequest) {
 	if g.space != nil && !g.space.FitsCatchUp(uint64(req.Size)) {

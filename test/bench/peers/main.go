@@ -63,7 +63,7 @@ func main() {
 			if *keyCount < 1 || *partitions < 1 {
 				return errors.New("-keys and -partitions must be positive")
 			}
-			// With backtraces, a call costs Rivet several times as much: see findings/rivet-backtrace-cost.sh.
+			// With backtraces, each successful call costs Rivet 3.0.0 several times as much processor time.
 			if err := os.Setenv("RUST_BACKTRACE", "0"); err != nil {
 				return err
 			}

@@ -31,8 +31,8 @@ export function inspect(doc: Y.Doc, update: Uint8Array): Decoded {
 }
 
 /**
- * Decodes a V1 update, and throws `invalid_update` if bytes are left over. Yjs ignores trailing bytes, and so would
- * read many V2 updates as empty.
+ * Decodes a V1 update, and throws `invalid_update` if bytes are left over. Yjs 13.6.33 ignores trailing bytes, and
+ * so would read many V2 updates as empty.
  */
 function decodeWhole(update: Uint8Array): Decoded {
   let input!: Y.UpdateDecoderV1['restDecoder']

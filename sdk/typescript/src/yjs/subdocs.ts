@@ -194,8 +194,8 @@ function adopt(parent: Y.Doc, subdoc: Y.Doc): void {
 }
 
 /**
- * Gives a subdocument its own client id, and keeps Yjs from overwriting that id. Yjs assigns the parent's client id to
- * subdocuments, so two Y.Docs with the same guid would give different edits the same ids.
+ * Gives a subdocument its own client id, and keeps Yjs from overwriting that id. Yjs 13.6.33 assigns the parent's
+ * client id to subdocuments, so two Y.Docs with the same guid would give different edits the same ids.
  */
 function keepOwnClientID(doc: Y.Doc): void {
   let clientID = parentOf(doc) ? new Y.Doc().clientID : doc.clientID

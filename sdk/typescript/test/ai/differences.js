@@ -5,7 +5,7 @@
 //   2. An answer exists from its request on. So a function that throws leaves an empty answer.
 //
 // The side without Baton is corrected for these:
-//   3. `sendMessage()` continues the last answer, and not an earlier one that has failed after an approval.
+//   3. `sendMessage()` continues the last answer, and not an earlier one that has failed after an approval (ai 7.1.5).
 //   4. What a tool writes comes after the calls of its step. With ai 7.1.27 alone, it can overtake them.
 //
 // The scripts avoid these, and ai.test.js and e2e-ai.js test them:

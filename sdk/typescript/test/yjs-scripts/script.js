@@ -142,7 +142,7 @@ export function applyEdit(doc, { kind, at, words, key, bytes, serial, isInPlace 
 
 /**
  * Deletes a range, but never half of an emoji, because plain Yjs has no single result for that. Whether an undo or a saved
- * version still has the emoji depends on whether deletions arrive singly or merged (findings/yjs-version-loses-emoji.sh).
+ * version still has the emoji depends on whether deletions arrive singly or merged (Yjs 13.6.33).
  */
 function deleteCharacters(text, from, to) {
   const startOfCharacter = at => (text.toString().codePointAt(at - 1) > 0xffff ? at - 1 : at)

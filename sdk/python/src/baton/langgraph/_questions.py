@@ -1,7 +1,8 @@
 """The open questions of a thread, and their answers.
 
-LangGraph saves an answer only when the node that has taken it ends. Here it is saved first, among the pending writes
-of the node that has asked. So the node gets it in each later run, and no other question does.
+LangGraph 1.1.3 saves an answer only when the node that has taken it ends, and may use it for the node's next question
+too. Here it is saved first, among the pending writes of the node that has asked. So the node gets it in each later run,
+and no other question does.
 """
 
 import re

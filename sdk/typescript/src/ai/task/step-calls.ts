@@ -100,7 +100,8 @@ export class StepCalls {
 
   /**
    * Marks a tool call as running, and returns it. Returns undefined if the call must wait: its chunk has not been read
-   * from the stream yet, or another call with the same id is running, and their results could not be told apart.
+   * from the stream yet, or another call with the same id is running: ai 7.1.5 would pair the input of one with the
+   * result of the other.
    */
   begin({ toolCall: { toolCallId, toolName, input }, messages }: Execution): Call | undefined {
     const candidates = this.#calls.filter(call => call.given === toolCallId && call.state === 'complete')
