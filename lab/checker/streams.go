@@ -158,6 +158,10 @@ func (f *Findings) checkOutput(h StreamHistory) {
 		f.checkLoss(h, c.End)
 		return
 	}
+	// The owner deletes the unread messages of a closed stream too, if it lacks space. The close hook keeps its reason then.
+	if c.End == StreamTooSlow && a.Sent > 0 {
+		return
+	}
 	if c.End != "" && c.End != a.Reason {
 		f.AddViolations(&f.Contradictions, 1, "stream %s: it has closed as %s, but its client got %s", h.Name, a.Reason, c.End)
 	}

@@ -74,6 +74,16 @@ func TestCheckStream(t *testing.T) {
 		"lost only for a client that was there": {lost, func(h *StreamHistory) {
 			h.Client.End = StreamLost
 		}},
+		"too slow for a stream that had closed": {clean, func(h *StreamHistory) {
+			h.Client.Received, h.Client.End = sequenceOf(1), StreamTooSlow
+		}},
+		"too slow, with a hole before": {lost, func(h *StreamHistory) {
+			h.Client.Received, h.Client.End = sequenceOf(2), StreamTooSlow
+		}},
+		"too slow for a stream without answers": {contradiction, func(h *StreamHistory) {
+			h.Client.Received, h.Client.End = nil, StreamTooSlow
+			h.Account.Due, h.Account.Sent = 0, 0
+		}},
 		"lost after an absence": {clean, func(h *StreamHistory) {
 			cutShort(h, StreamLost)
 			h.Client.Away = time.Minute
