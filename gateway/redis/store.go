@@ -72,9 +72,6 @@ func (n *sequencer) numberAndSend(w *wire.KeyWrite, deadline time.Time, done fun
 
 // toLogTime returns a log time that is certain to have passed at the deadline. n.mu is held.
 func (n *sequencer) toLogTime(deadline time.Time) uint64 {
-	if n.timeUS == 0 { // nodes of release 0.5 report no time
-		return 0
-	}
 	left := lease.ShrinkForDrift(max(deadline.Sub(n.timeAt), 0))
 	return n.timeUS + uint64(left.Microseconds())
 }

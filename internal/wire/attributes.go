@@ -80,11 +80,5 @@ func DecodeKeysUpdate(payload []byte) (*KeysUpdate, error) {
 	if !isSmall || proto.Unmarshal(payload, u) != nil || len(u.ProtoReflect().GetUnknown()) > 0 {
 		return nil, Errorf(Code_BAD_REQUEST, "the input must be a KeysUpdate with fewer than %d changes", keyChangesMax)
 	}
-	if u.User != nil || u.IfUser != nil {
-		return nil, Errorf(
-			Code_BAD_REQUEST,
-			"an update has no user since release 0.7: upgrade the SDK, and use a store for logins",
-		)
-	}
 	return u, nil
 }

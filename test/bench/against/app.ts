@@ -33,7 +33,6 @@ const counter = defineSession({
   tasks: { idle: task(() => new Promise<null>(() => {}), { done() {} }) },
   queries: {
     total: view => view.state.total,
-    // The SDK of release 0.4 ignores the option.
     top: query(
       ({ state }) => ({ total: state.total, top: state.rows.toSorted((a, b) => b.votes - a.votes).slice(0, 5) }),
       { shared: true },

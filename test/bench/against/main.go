@@ -1,4 +1,4 @@
-// Command against compares two builds of Baton, from release 0.4.0 on. It runs three nodes of the new build, and twice
+// Command against compares two builds of Baton, from release 0.7.0 on. It runs three nodes of the new build, and twice
 // three of the old, and lets the clusters take turns. Run it with `make bench-against`; see ../README.md. It needs
 // Linux and git.
 package main
