@@ -72,7 +72,7 @@ func voterNames(st admin.Status) (names []string) {
 	return names
 }
 
-// TestFirstCluster follows docs/operations/first-cluster.md.
+// TestFirstCluster follows docs/operations/cluster.md.
 func TestFirstCluster(t *testing.T) {
 	enterSandbox(t)
 	first, second, third := newMachine(t, 1), newMachine(t, 2), newMachine(t, 3)

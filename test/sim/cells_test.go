@@ -294,8 +294,7 @@ func (s *stage) stopCell(victim string) {
 // envCells lists the sizes that TestCellsAtScale measures.
 const envCells = "BATON_SIM_CELLS"
 
-// TestCellsAtScale prints the figures for docs/operations/scaling.md: the cost of an idle cluster, of a node's restart and of
-// one more cell, as the cells grow in number.
+// TestCellsAtScale prints the cost of an idle cluster, of a node's restart and of one more cell, as the cells grow in number.
 func TestCellsAtScale(t *testing.T) {
 	if os.Getenv(envCells) == "" {
 		t.Skip("make sim-scale runs it")

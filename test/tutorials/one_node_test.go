@@ -18,7 +18,10 @@ import (
 	"github.com/baton-cluster/baton/test/rig"
 )
 
-// The blocks of docs/operations/one-node.md, in order.
+// oneNodeHeading begins the last section of docs/operations/install.md.
+const oneNodeHeading = "\n## Run on one machine\n"
+
+// The blocks of that section, in order.
 const (
 	startNode = iota
 	waitHealthy
@@ -84,10 +87,11 @@ func newIssuer(t *testing.T) (keyFile, token string) {
 	return keyFile, token
 }
 
-// readOneNodePage returns the page's commands for the given first machine. A directory stands for the bucket.
+// readOneNodePage returns the section's commands for the given first machine. A directory stands for the bucket.
 func readOneNodePage(t *testing.T, first machine) (blocks []string) {
-	page, err := os.ReadFile(filepath.Join(root, "docs", "operations", "one-node.md"))
+	page, err := os.ReadFile(filepath.Join(root, "docs", "operations", "install.md"))
 	rig.Must(t, err)
+	_, section, _ := strings.Cut(string(page), oneNodeHeading)
 	keyFile, token := newIssuer(t)
 	adapt := strings.NewReplacer(
 		"127.0.0.1:7400", first.user,
@@ -97,17 +101,17 @@ func readOneNodePage(t *testing.T, first machine) (blocks []string) {
 		"$JWT", token,
 		"curl ", "curl -sS --noproxy '*' ",
 	)
-	for _, m := range codeBlock.FindAllStringSubmatch(string(page), -1) {
+	for _, m := range codeBlock.FindAllStringSubmatch(section, -1) {
 		blocks = append(blocks, adapt.Replace(m[2]))
 	}
 	if len(blocks) != oneNodeBlocks {
-		t.Fatalf("the page has %d blocks, and the test runs %d", len(blocks), oneNodeBlocks)
+		t.Fatalf("the section has %d blocks, and the test runs %d", len(blocks), oneNodeBlocks)
 	}
 	return blocks
 }
 
-// TestOneNode runs each command of docs/operations/one-node.md. The room keeps its messages through a restore and the
-// growth to three nodes.
+// TestOneNode runs each command for one machine in docs/operations/install.md. The room keeps its messages through a restore
+// and the growth to three nodes.
 func TestOneNode(t *testing.T) {
 	if testing.Short() || os.Getenv("BATON_TUTORIALS") == "" {
 		t.Skip("installs packages: make test-tutorials")

@@ -78,7 +78,7 @@ async function startProxy() {
     [pem, file] = ['ops.pem', 'haproxy.cfg'].map(name => join(cluster.dir, name))
   const selfSigned = `req -x509 -newkey rsa:2048 -nodes -subj /CN=${proxyHost}`.split(' ')
   execFileSync('openssl', [...selfSigned, '-out', pem, '-keyout', pem + '.key'], { stdio: 'pipe' })
-  const guide = readFileSync(new URL('../../docs/operations/dashboard.md', import.meta.url), 'utf8')
+  const guide = readFileSync(new URL('../../docs/operations/monitoring.md', import.meta.url), 'utf8')
   writeFileSync(
     file,
     /```haproxy\n([^]*?)```/
