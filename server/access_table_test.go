@@ -39,11 +39,11 @@ import (
 	"github.com/baton-cluster/baton/test/rig/wschannel"
 )
 
-// TestAccessTable checks each cell of the first table in docs/security.md. The clients send
+// TestAccessTable checks each cell of the table of holders in docs/security/threats.md. The clients send
 // frames of their own, so no check of a client library stands in for a node's.
 func TestAccessTable(t *testing.T) {
 	t.Parallel()
-	doc, err := os.ReadFile("../docs/security.md")
+	doc, err := os.ReadFile("../docs/security/threats.md")
 	rig.Must(t, err)
 	_, table, _ := strings.Cut(string(doc), "| a holder of |")
 	table, _, _ = strings.Cut(table, "\n\n")
@@ -260,8 +260,8 @@ func (a *accessCluster) holders() map[string]holder {
 		"the permission `internal`, and the call secret":   {credentials: a.openToken("bob", "internal"), secret: call},
 		"revoked credentials, and the whole secret":        {credentials: a.jwt("eve"), secret: whole},
 		"the opener's credentials, and a replaced secret":  {credentials: a.jwt("ada"), secret: replaced},
-		"a join token": {credentials: fixed(join)},
-		"the password of a [Redis user](guides/redis/users.md)": {credentials: fixed("for-shop"), redisUser: "shop"},
+		"a join token":                      {credentials: fixed(join)},
+		"the password of a Redis user":      {credentials: fixed("for-shop"), redisUser: "shop"},
 		"the Redis password":                {credentials: fixed("for-all")},
 		"a read-only operator's credential": {certificates: a.newOperator(a.op, "viewer", pki.RoleReadOnly)},
 		"a backup operator's credential":    {certificates: a.newOperator(a.op, "nightly", pki.RoleBackup)},

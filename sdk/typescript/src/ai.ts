@@ -72,12 +72,15 @@ export interface ChatOptions<S, C, Calls, Queries> extends AuthorizationHooks<Ch
   onFailure?: (tx: Tx<ChatState<NoInfer<S>>, NoInfer<C>>, failure: FailedWork) => unknown
   /**
    * Runs for each request of a user, such as to submit a message, in the same transaction and after the chat has
-   * applied the request. Throw an AppError to refuse the request and undo its changes.
+   * applied the request. Throw an AppError to refuse the request and undo its changes. It does not run for `stop`,
+   * `startAnswer` or an import.
    */
   onRequest?: (tx: Tx<ChatState<NoInfer<S>>, NoInfer<C>>, request: UserRequest) => unknown
   /**
    * Runs whenever the model stops writing an answer, in the transaction that records the answer's end. The hook's
-   * changes are committed once. If the hook throws, that transaction fails.
+   * changes are committed once, before the next message leaves the queue. If the hook throws, the user's request or the
+   * answer fails, and after a failed answer the chat keeps the hook as failed work. The call `destroy` stops a running
+   * answer and runs the hook, but a back end's `session.destroy()` does not.
    */
   onAnswerEnd?: (tx: Tx<ChatState<NoInfer<S>>, NoInfer<C>>, end: AnswerEnd) => unknown
 }
@@ -132,9 +135,13 @@ export type ChatSession<S = {}, C = {}, Calls = {}, Queries = {}> = SessionType<
 
 /**
  * Declares a session type that holds one chat. `respond` returns the result of `streamText`. It runs whenever a client
- * asks for an answer, and again after a crash. By default the user ada may open and use the chats `TYPE:ada:NAME`, with
- * her name percent-encoded, unless another user has created that chat. `defineChat` throws a TypeError if one of your
- * fields, collections or handlers has a name that the chat needs.
+ * asks for an answer, and again after a crash. `defineChat` throws a TypeError if one of your fields, collections or
+ * handlers has a name that the chat needs.
+ *
+ * By default only the user ada may open the chats `TYPE:ada:NAME`. Her name is percent-encoded, and NAME may contain
+ * colons. A chat's one user is its opener, or without an opener the user in its id. If you pass `authorizeOpen`, the id
+ * does not count, so pass `authorize` too for chats without an opener. That user has the permission `close`, which
+ * `destroy` needs. The permission `call` allows all changes of the messages.
  */
 export function defineChat<S extends object = {}, C extends Record<string, Collection> = {}, Calls = {}, Queries = {}>(
   respond: Respond<ChatState<NoInfer<S>>>,

@@ -71,6 +71,9 @@ const defaultCalls = { destroy: call(tx => tx.destroy(), { permission: 'close' }
  * Declares a type of session that holds a Yjs document. It takes all that `defineSession` takes, except `memory`. It
  * throws a TypeError if your definition uses a name that the document reserves, and a TypeError or RangeError for an
  * invalid option.
+ *
+ * The document reserves the topic `yjs`, handlers whose names begin with `yjs.`, and fields and collections such as
+ * `yBlobs` and `yTail`. Its call `destroy` needs the permission `close`. Declare a call of that name to replace it.
  */
 export function defineYDoc<
   S extends object = {},
@@ -172,7 +175,8 @@ export async function readYDoc(context: { readonly session: string; readonly sta
  * Changes the document in a call, an alarm or a hook. The change is committed with the transaction, and clients get it
  * like any other. `change` must be synchronous. If it throws, or its update fails the checks that apply to clients'
  * updates, such as `maxBytes`, the promise rejects and the document stays as it was. The edits of one handler may total
- * 2 MiB. Await the result.
+ * 2 MiB, or it rejects with `update_too_large`. It may reject with `document_busy` until a compaction has ended. Await
+ * the result.
  */
 export function editYDoc(tx: { readonly memory: YMemory }, change: (doc: Y.Doc) => void): Promise<void> {
   return edit(tx as DocTx, change)

@@ -26,12 +26,12 @@ test('a script repeats from its seed', { skip: Boolean(BATON_SEED) }, async () =
 })
 
 test(
-  'the reference has the intended differences, and the faults fit the adapter',
+  'the design notes have the intended differences, and the faults fit the adapter',
   { skip: Boolean(BATON_SEED) },
   () => {
-    const reference = readFileSync(new URL('../../../docs/reference/yjs.md', import.meta.url), 'utf8')
+    const notes = readFileSync(new URL('../src/yjs/DESIGN.md', import.meta.url), 'utf8')
     assert.deepEqual(
-      differences.filter(difference => !reference.includes(difference)),
+      differences.filter(difference => !notes.includes(difference)),
       [],
     )
     Object.keys(faults).forEach(sourceWith)

@@ -82,7 +82,7 @@ var aftermaths = map[string]aftermath{
 }
 
 func TestEveryMethodIsClassifiedForLockOuts(t *testing.T) {
-	page, err := os.ReadFile("../../../docs/operations/lock-out.md")
+	page, err := os.ReadFile("../../../docs/security/operators.md")
 	rig.Must(t, err)
 	_, section, _ := strings.Cut(string(page), "\n## What stays\n")
 	section, _, _ = strings.Cut(section, "\n## ")

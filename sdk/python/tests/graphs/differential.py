@@ -2,7 +2,7 @@
 
     python differential.py ROUNDS    # BATON_SEED is the first seed
 
-The intended differences are these, and docs/reference/langgraph.md has them too:
+The intended differences are these, and src/baton/langgraph/DESIGN.md has them too:
 
 1. A transient error of a node is retried. So only the nodes on Baton get such errors.
 2. A new input closes the tool calls of an unfinished run. Plain.say does the same.

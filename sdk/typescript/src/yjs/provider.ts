@@ -30,7 +30,21 @@ export interface ProviderEvents {
    * can no longer write. Ask the user to reload.
    */
   outdated(): void
-  /** Reports an error, usually a BatonError. The provider retries, unless it is now `disconnected` or `readOnly`. */
+  /**
+   * Reports an error, usually a BatonError. The provider retries, unless it is now `disconnected` or `readOnly`. It
+   * becomes `disconnected` if the session or the user's access ends, or if `onJoin` refuses it, and stays so until you
+   * call `connect()`. The `appCode` may be:
+   *
+   * - `document_full`: the edit is saved once its author has undone it, or somebody has deleted enough.
+   * - `invalid_update`: Yjs cannot read the update, or it is nested too deeply.
+   * - `update_too_slow`: checking or applying the update took over a second, plus 0.4 s for each MiB. The app stops it,
+   *   and that user's edits wait for 30 seconds.
+   * - `schema_outdated`: the provider is `outdated`, and sends no more until the page is reloaded.
+   * - `subdocument_not_stored`: a subdocument has content, and no provider.
+   * - `client_id_collision`: two Y.Docs have made different edits under one `clientID`, so never set that yourself. The
+   *   provider disconnects, and is never `saved` again: copy what is unsaved, and start with a new Y.Doc.
+   * - `versions_not_kept`: the Y.Doc has `gc: false`. The provider does not sync until the app has that option too.
+   */
   error(error: Error & { code?: string; appCode?: string | undefined }): void
 }
 
@@ -290,7 +304,8 @@ export class BatonProvider<T extends AnyType = AnyType> {
 
   /**
    * Shuts the provider down permanently. Unless it is disconnected, it goes on sending unsaved changes while the page is
-   * open and its user is logged in.
+   * open and its user is logged in. If they are refused, it gives up with a warning in the console. The provider of an
+   * unloaded subdocument goes on until its changes are saved, or its parent's provider is destroyed.
    */
   readonly destroy = (): void => {
     if (this.#isDestroyed) return

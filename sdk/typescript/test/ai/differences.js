@@ -1,4 +1,4 @@
-// The intended differences between a chat with and without Baton. docs/reference/ai-sdk.md has the main ones.
+// The intended differences between a chat with and without Baton. docs/guides/ai-sdk.md has the main ones.
 //
 // These are taken out of the messages before they are compared:
 //   1. Ids of messages and approvals are random.

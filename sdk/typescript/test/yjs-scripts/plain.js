@@ -2,7 +2,7 @@
 import * as Y from 'yjs'
 import { applyEdit, contentOf, handlersClientID, newPage } from './script.js'
 
-/** Where Baton differs from plain Yjs on purpose. The model follows these rules, and docs/reference/yjs.md has each of them. */
+/** Where Baton differs from plain Yjs on purpose. The model follows these rules, and src/yjs/DESIGN.md has each. */
 export const differences = [
   "A handler's edit that throws or is refused has no effect at all. Yjs would keep its first part.",
   'A handler that changes a plain value in place, and does not set it again, changes nothing for later handlers or in the storage.',

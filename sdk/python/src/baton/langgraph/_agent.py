@@ -127,13 +127,18 @@ class Agent:
 
     It adds the task `turn`, whose outputs are the graph's tokens, messages and events, and pushes an Ended with the topic `ended`.
     A thread does one thing at a time. Meanwhile the methods that begin another raise the AppError `busy`.
+    `start` and `edit` drop an input that the graph has not yet put into its state: call `retry` first to keep it.
+    A session type can have one agent.
 
-    history: the number of checkpoints that a thread keeps after each run. By default it keeps all.
-    context: returns the context of a run.
+    history: how many checkpoints a thread keeps after a run that has not failed. By default it keeps all.
+    context: gets the task, whose `key` is the thread, and returns the context of a run.
     show: returns what clients get of a token, a message or an Event, or None to hide it. Its second argument is the node,
         such as "model", or "tools/model" in a subgraph. That is None for an Event, and for a message read from the thread.
+        A result without a JSON form fails the run. Events are not stored, so clients discard them after a crash.
     retry_on: the types of errors that are worth another attempt, beside those of connections, timeouts and HTTP statuses.
-    attempts, timeout: those of the task.
+    serde: the serializer, by default LangGraph's.
+    max_bytes: the limit of a thread's state. The default is 14 MiB, because a handler reads at most 16 MiB.
+    attempts, timeout: those of the task, by default 5 and 600 seconds.
 
     Raises TypeError for a graph with a RetryPolicy, a static breakpoint, or a subgraph with checkpointer=True.
     """

@@ -16,9 +16,13 @@ def idempotency_key(effect: str, *parts: str | int | UUID) -> str:
     throughout the turn, whoever repeats the effect: Baton, a middleware, your own loop or the model. Any other turn in
     the cluster has other keys. To have an effect twice in one turn, add a part that tells the two apart.
 
+    A replay from an earlier checkpoint begins a turn too, but the input None and a Command continue it. So a graph that
+    reads each message with `interrupt()` has one long turn: add the id of the message as a part there.
+
     The key has 32 hexadecimal digits. Parts count by their text, so 7 and "7" give the same key.
 
-    Raises TypeError without the name of an effect, and PermanentError outside a graph that Baton runs.
+    Raises TypeError without the name of an effect or for a part of another type, and PermanentError outside a graph
+    that Baton runs.
     """
     if not isinstance(effect, str) or not effect:
         raise TypeError('name the effect and what it acts on: idempotency_key("refund", order)')

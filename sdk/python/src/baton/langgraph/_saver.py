@@ -36,6 +36,18 @@ class BatonSaver(Checkpoints):
     latest checkpoint is the one that was committed last. A run fails with the AppError `thread_changed` if another
     has changed its thread meanwhile, and with `thread_too_large` if its state grows beyond `max_bytes`. `retry_on`
     has the types of errors that are worth another attempt, beside those of connections, timeouts and HTTP statuses.
+
+    Use one task for each thread. Run the graph through `invoke`, `stream` or `stream_messages`, or it has no
+    idempotency keys:
+
+        keep_checkpoints(agent)
+
+        @agent.task
+        async def work(t: baton.Task[baton.NoState], text: str) -> None:
+            saver = BatonSaver(t)
+            graph = builder.compile(checkpointer=saver)
+            async for update in saver.stream(graph, {"messages": [text]}, stream_mode="updates"):
+                await t.emit(list(update))
     """
 
     def __init__(

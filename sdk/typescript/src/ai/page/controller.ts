@@ -58,7 +58,19 @@ const retryMs = 1000
 /**
  * Connects a chat of the AI SDK to the `defineChat` session with the same id. The controller replaces the chat's
  * methods with requests to that session. It derives the chat's messages, status and error from the session and from the
- * page's unsent changes.
+ * page's unsent changes. Callbacks such as `onFinish` also run for the answers that other tabs have asked for.
+ *
+ * With the `Chat` of Vue or Svelte: `const stopFollowing = new ChatController(new Chat({ id }), client).follow()`.
+ *
+ * `removeMessages` and `clear` reject with their errors, and a failed `stop` goes to `onError`. Other requests set the
+ * chat's `error`, whose `appCode` may be:
+ *
+ * - `chat_changed`: the request would remove messages that the page had not seen, or an answer that has gone on after
+ *   an approval. Look at them, and try again. An edited text stays on the page, as a new message.
+ * - `queue_full`: too many messages wait. Call `regenerate()` later.
+ * - `too_large`: a message has over 1,000 KiB beside its files, a file is too large, or `body` has over 256 KiB.
+ * - `answer_waiting`: `sendMessage()` had no message, and the answer waits for an approval or a tool's result.
+ * - `too_old`: the message is not among the latest 4,000.
  */
 export class ChatController<M extends UIMessage = UIMessage> {
   readonly #state: ChatState<UIMessage>

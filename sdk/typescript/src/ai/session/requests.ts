@@ -76,7 +76,11 @@ export interface SubmitInput extends Partial<Seen> {
   waits?: boolean | undefined
 }
 
-/** The input of the call `startAnswer`, with which server code makes the model answer without a request from a page. */
+/**
+ * The input of the call `startAnswer`, with which a back end, a message or `ChatRequest.call` makes the model answer.
+ * The chat must exist, unless the caller passes `{ open: true }`. Without `text` the call cannot wait in the queue, so
+ * it may fail with `answer_running` or `answer_waiting`.
+ */
 export interface StartInput {
   /** Text to append to the chat as a user message, which the model then answers. If omitted, the model answers the existing history. */
   text?: string

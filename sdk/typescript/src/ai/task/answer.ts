@@ -86,12 +86,16 @@ export interface ChatRequest<S = {}> {
   state: S
   /**
    * Calls the handler `name` that you have defined on this chat's session, and resolves to its reply. Internal
-   * handlers, which pages cannot call, are allowed too.
+   * handlers, which pages cannot call, are allowed too. It rejects once the answer was stopped.
    */
   call(name: string, input?: unknown): Promise<any>
 }
 
-/** The result of `streamText`, or a stream of UI message chunks. */
+/**
+ * The result of `streamText` or of a ToolLoopAgent's `stream(turn)`, or a stream of UI message chunks. To set options
+ * of the stream, such as `messageMetadata`, return `streamText(…).toUIMessageStream(options)`. Its `redactToolErrors`
+ * and `onError` then decide what pages see of a tool's exception. Otherwise they see "An error occurred."
+ */
 export type Answer =
   | { toUIMessageStream(options: { sendSources: boolean; redactToolErrors: boolean }): ReadableStream<UIMessageChunk> }
   | ReadableStream<UIMessageChunk>
