@@ -184,7 +184,7 @@ func TestWaitingTasksCostNothing(t *testing.T) {
 
 var waitingWorkflows = flag.Int("workflows", 1000, "how many workflows wait for a service, without -short")
 
-// Each workflow has its own session, so the cost is linear. The bound is in docs/reference/background-work.md.
+// Each workflow has its own session, so the cost is linear. The bound is in worker/DESIGN.md.
 func TestWorkflowsThatWaitForAServiceCostLittle(t *testing.T) {
 	const minutes = 15
 	workflows := *waitingWorkflows

@@ -27,7 +27,8 @@ type LiveHooks[T any] struct {
 
 // HandleLiveState registers the hooks that carry a session's in-memory value to its next owner; see [LiveHooks]. With these
 // hooks, a session that its node has served is not put to sleep when it is idle (see server.Config.SleepAfter). Free a
-// session's value in [Mux.OnEnd]. HandleLiveState panics if a hook is nil, or if it is called twice.
+// session's value in [Mux.OnEnd]: the node's limits on memory do not count it. HandleLiveState panics if a hook is nil, or if it
+// is called twice.
 func HandleLiveState[T any](mux *Mux, hooks LiveHooks[T]) {
 	mustBeNew("HandleLiveState", mux.live != nil)
 	if hooks.Freeze == nil || hooks.Resume == nil {

@@ -111,6 +111,8 @@ func (m *Mux) handleQuickRead(name string, h ReadHandler) {
 // written, and the handler runs again, after a pause that doubles from a second
 // up to five minutes. After five failures the alarm is listed as failed work. A [Permanent] error or a [baton.AppError] ends
 // it, and goes to the hook of [Mux.OnAlarmFailure].
+//
+// h also gets names that it does not know, as after a rollback. Return an error for those.
 func (m *Mux) OnAlarm(h func(tx *Tx, name string, payload []byte) error) {
 	mustBeNew("OnAlarm", m.onAlarm != nil)
 	m.onAlarm = h

@@ -36,6 +36,8 @@ import (
 //
 // A task runs one step, group or wait at a time, from its own goroutine. Before its last step or wait, it reads, calls
 // and emits only inside steps. Otherwise it is held.
+//
+// Test a step's error with [baton.CodeOf], not with errors.Is, and wrap it with %w, never with %v.
 func Step[T any](
 	t *TaskCtx,
 	name string,

@@ -14,20 +14,18 @@ import (
 )
 
 // TestExamplesRunAsTheGuideShowsThem builds and runs the two programs of the guide,
-// and checks that the guide shows them to the letter.
+// and checks that the guide shows the server to the letter.
 func TestExamplesRunAsTheGuideShowsThem(t *testing.T) {
 	t.Parallel()
-	guide, err := os.ReadFile("../docs/guides/go-programs.md")
+	guide, err := os.ReadFile("../docs/guides/deploy-apps.md")
 	rig.Must(t, err)
-	dir := t.TempDir()
-	for _, name := range []string{"server", "client"} {
-		src, err := os.ReadFile(filepath.Join("../examples", name, "main.go"))
-		rig.Must(t, err)
-		_, body, _ := bytes.Cut(src, []byte("package main\n"))
-		if !bytes.Contains(guide, bytes.TrimSpace(body)) {
-			t.Errorf("go-programs.md does not show examples/%s/main.go as it is", name)
-		}
+	src, err := os.ReadFile("../examples/server/main.go")
+	rig.Must(t, err)
+	_, body, _ := bytes.Cut(src, []byte("package main\n"))
+	if !bytes.Contains(guide, bytes.TrimSpace(body)) {
+		t.Error("deploy-apps.md does not show examples/server/main.go as it is")
 	}
+	dir := t.TempDir()
 	build(t, dir, "../examples/server", "../examples/client")
 	srv := exec.Command(filepath.Join(dir, "server"), "dev", "--json", "--dir", filepath.Join(dir, "dev"))
 	srv.Stderr = os.Stderr

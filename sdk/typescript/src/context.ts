@@ -76,7 +76,7 @@ export interface Member {
 
 /**
  * The session member that makes a request. `tab` is the id of the browser tab that sent the request, or '' for an HTTP
- * request that carries no tab id.
+ * request that carries no tab id. You may show it to others.
  */
 export interface Caller extends Member {
   readonly tab: string
@@ -188,6 +188,7 @@ export interface Pusher<Topics = any> {
 export interface Signaller<Signals = any> {
   /**
    * Sends a signal of up to 32 KiB to clients. Unlike a push, a signal is not stored, so a client gets it at most once.
+   * A transaction sends up to 128 signals, after its commit.
    */
   sendSignal<Name extends NameIn<Signals>>(name: Name, ...value: Optional<Signals[Name]>): void
 }
@@ -287,7 +288,8 @@ export interface TxMembers<S, D extends Declared = Undeclared>
    * Wakes `task` from its `waitFor` or `sleep` named `wait`. `waitFor` returns `value`, which has up to 1008 KiB and is
    * null by default. The task need not be waiting yet. The request fails with `wait_ended` if the wait was already
    * resolved or has timed out, or if the task is not running. While the task is in another wait, it fails with
-   * `other_wait`, unless `early` is set. The handler cannot catch these errors.
+   * `other_wait`, unless `early` is set. The handler cannot catch these errors, because `resolve`, `startTask` and
+   * `cancelTask` take effect in their order after it has returned.
    */
   resolve(task: NameIn<D['tasks']>, wait: string, value?: unknown, options?: Keyed & { early?: boolean }): void
   /**

@@ -210,7 +210,10 @@ export interface Lifetime {
 
 /** The parts of a session definition that determine the types of `tx` and `view`. */
 export interface Data<S, C, Topics, Inputs, Signals, Presence, M> {
-  /** The fields of the state, with their defaults. Each field is one key of the session, and holds JSON. */
+  /**
+   * The fields of the state, with their defaults. Each field is one key of the session, and holds JSON. A handler
+   * parses only the fields that it uses. A default must be a constant, or it would differ from app to app.
+   */
   state?: S
   /**
    * The version of the format of the stored data: an integer, by default 0. Raise it for a change that the previous
@@ -243,11 +246,19 @@ export interface Data<S, C, Topics, Inputs, Signals, Presence, M> {
    */
   presence?: Presence
   /**
-   * Builds an object that the app keeps for the session, and that handlers get as `tx.memory` and `live.memory`. The
-   * function runs when the object is first used, and again after a crash, a deploy, a move of the session to another
-   * node, or a period without use. Write `memory` above the handlers, so that the compiler can infer the object's type
-   * for them. When the app drops the object, it calls the object's `Symbol.dispose` or `Symbol.asyncDispose`, if there
-   * is one.
+   * Builds an object that the app keeps for the session, and that handlers get as `tx.memory` and `live.memory`. Write
+   * `memory` above the handlers, so that the compiler can infer the object's type for them.
+   *
+   * The function runs when the session gets a member, or a handler first uses the object. It may read collections, and
+   * may be async: a handler that needs the unbuilt object then runs again after the build. A handler that does not use
+   * the object works even if the function fails.
+   *
+   * The app drops the object when the session ends, moves or has been idle for five seconds, and before a rebuild. It
+   * then calls the object's `Symbol.dispose` or `Symbol.asyncDispose`, if there is one.
+   *
+   * An app holds objects up to `memoryBytes` of `serve`, by default 512 MiB. Each counts as 64 KiB, plus four times the
+   * JSON that has gone into it, but at most four times what the session stores now. At the limit, the app drops the
+   * objects of sessions without members. If that is not enough, a further session goes to another app, or has no ticks.
    */
   memory?: (view: View<Or<S, {}>, Or<C, {}>>) => M | Promise<M>
 }
@@ -259,8 +270,9 @@ export interface Data<S, C, Topics, Inputs, Signals, Presence, M> {
 export interface Hooks<Context> {
   /**
    * Runs once for each new session, whoever opens it, before `authorize` and all other handlers. `tx.identity` is the
-   * user who has created the session. If the hook throws, requests fail with `upgrade_failed`, and the hook is retried.
-   * It never runs for a session that was created before you added the hook.
+   * user who has created the session. An AppError refuses the opener, and destroys the session. After any other error,
+   * requests fail with `upgrade_failed`, and the hook is retried. It never runs for a session that was created before
+   * you added the hook.
    */
   onCreate?: (tx: Context) => unknown
   /**
@@ -332,7 +344,7 @@ export interface LiveCode<S, C, D extends Declared, Signals> {
    * Copies what must survive a crash from the in-process object `tx.memory` into the durable `tx.state`. It runs at the
    * end of each handler that has used `tx.memory`, in the same commit. To save the changes of ticks and signal
    * handlers, it also runs before a planned move of the session to another node, before the app shuts down, and before
-   * the last member's `onLeave`.
+   * the last member's `onLeave`. If it fails, so does its handler.
    */
   saveMemory?: (tx: Tx<S, C, D>) => unknown
 }
@@ -567,7 +579,17 @@ function indexSchemas(noun: string, schemas: Schemas = {}): Map<string, Schema> 
   return new Map(Object.entries(schemas))
 }
 
-/** Declares a type of session. It throws a TypeError for an invalid name or TTL, or a default that is not JSON. */
+/**
+ * Declares a type of session. It throws a TypeError for an invalid name or TTL, or a default that is not JSON.
+ *
+ * Values are JSON: null, booleans, strings, finite numbers, and arrays and plain objects of those. Any other value
+ * fails with a TypeError that names its place. A property that is undefined is left out, and an item cannot be
+ * undefined. An integer from a handler in Go or Python that a number would round arrives as a bigint: convert it to a
+ * string before you store it.
+ *
+ * If two types send messages to each other, give those handlers a body in braces, so that the compiler can infer their
+ * types.
+ */
 export function defineSession<
   S extends object = {},
   C extends Record<string, Collection> = {},

@@ -13,7 +13,7 @@ export function estimateBytes(sourceLength: number): number {
   return minBytes + bytesPerCharacter * sourceLength
 }
 
-/** Why a session's `memory` object was dropped before its changes were saved; see docs/reference/rooms.md. */
+/** Why a session's `memory` object was dropped before its changes were saved; see "Lost memory" in worker/DESIGN.md. */
 export type LossReason = 'handler_failed' | 'not_committed' | 'state_changed' | 'owner_lost' | 'replaced'
 
 /**

@@ -54,9 +54,8 @@ async function nextValue(pushes, topic) {
   }
 }
 
-test('the reference shows the quick start, which has fewer than 30 lines', () => {
+test('the README shows the quick start, which has fewer than 30 lines', () => {
   const files = ['app.js', 'public/index.html'].map(name => readFileSync(repo(`examples/quickstart/${name}`), 'utf8'))
-  for (const file of files) assert.ok(readFileSync(repo('docs/reference/typescript.md'), 'utf8').includes(file))
   assert.ok(readFileSync(repo('README.md'), 'utf8').includes(files[0]))
   assert.ok(files.join('').split('\n').length < 30)
 })

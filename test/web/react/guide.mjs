@@ -1,4 +1,4 @@
-// Runs the code of docs/guides/react.md, as it is printed, in Chromium under baton dev. BATON_BIN replaces bin/baton.
+// Runs the TSX of docs/guides/browsers.md, as it is printed, in Chromium under baton dev. BATON_BIN replaces bin/baton.
 //
 //   make test-react
 import assert from 'node:assert/strict'
@@ -16,9 +16,8 @@ const sdk = here('../../../sdk/typescript'),
   dir = mkdtempSync(join(tmpdir(), 'baton-react-'))
 
 function writeProject() {
-  const blocks = [...readFileSync(here('../../../docs/guides/react.md'), 'utf8').matchAll(/^```tsx\n(.*?)^```/gms)].map(
-    match => match[1],
-  )
+  const guide = readFileSync(here('../../../docs/guides/browsers.md'), 'utf8')
+  const blocks = [...guide.matchAll(/^```tsx\n(.*?)^```/gms)].map(match => match[1])
   mkdirSync(join(dir, 'node_modules'))
   symlinkSync(sdk, join(dir, 'node_modules/baton-sdk'))
   cpSync(here('app.js'), join(dir, 'app.mjs'))

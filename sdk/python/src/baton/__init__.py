@@ -2,6 +2,29 @@
 
 with baton.BackEnd() as client:  # reads BATON_NODES and BATON_TOKEN
     count = client.session("cart:7").call("add", {"sku": "tea"}, open=True)
+
+Values. A value comes back equal and in its own class, or its write raises a ValueError that names the field and a
+remedy. A call then fails with `bad_payload`, and a task is not retried.
+
+- `Any` takes only dicts, lists and scalars. Tell the members of a union apart by a `Literal` field.
+- A private attribute must keep its default. A datetime keeps its instant, but not its ZoneInfo.
+- Secrets and fields with `exclude=True` are kept in the state, in items and in the input of a call. They are refused
+  in a task, a step, a wait, an alarm and a message. In a reply, a push or an output, they become asterisks or are left
+  out. If your own serializer returns a standard dataclass, annotate its result, or callers see its excluded fields.
+
+Unknown fields. A field is unknown if another version of your app has added it, or if you have removed it from its
+class. Unknown fields stay with their object when you change it in place, move it, or use `model_copy`. With
+`extra="allow"` nothing is checked, and your code must keep `model_extra`. Otherwise a handler that would lose them
+fails:
+
+- Removing such an object after a read, or replacing it by a new one, fails the call with `bad_payload`. To drop an
+  item's unknown fields, `delete` it unread before you `set` it, which also saves a round trip. To remove a field of
+  the state, drop it in `migrate`.
+- Passing such an object as an input, a task's result or a checkpoint raises a ValueError.
+- A message, an alarm or a task's result with unknown fields becomes failed work, unless its handler stores the object.
+  A task with such an input fails, and is retried. So give a new field of an input a default, and leave it unset until
+  the former apps are gone. Unset fields are not sent, and get the receiver's defaults. Only a `Literal` tag and a
+  computed default, such as `uuid4`, are always sent.
 """
 
 import importlib

@@ -36,7 +36,13 @@ def encode_hello(types: Sequence[SessionType[Any]], name: str, version: str) -> 
 
 
 class App:
-    """The result of `serve`. It connects to every node, and reconnects until it stops. Failures go to the logger "baton"."""
+    """The result of `serve`. It connects to every node, and reconnects until it stops. Failures go to the logger "baton".
+
+    Call `run`, pass the app to `FastAPI(lifespan=…)`, or use `async with` in a lifespan of your own. In a web server,
+    each worker is an app, and begins to leave at SIGTERM, so start the new version first. Start uvicorn with
+    `--timeout-graceful-shutdown 10`, gunicorn with a `--graceful-timeout` above 90 seconds, and Hypercorn with
+    `--workers 0`.
+    """
 
     def __init__(
         self,

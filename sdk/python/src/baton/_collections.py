@@ -1,4 +1,4 @@
-"""Lists and maps. Their items stay on the nodes; see docs/guides/collections.md."""
+"""Lists and maps. Their items stay on the nodes; see docs/guides/handlers.md."""
 
 import base64
 import functools

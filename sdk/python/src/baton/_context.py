@@ -577,6 +577,9 @@ class Task(Reader, Generic[S]):
         The result has up to 1008 KiB, and is stored by the function's return annotation. Without one, as for a lambda,
         it must be dicts, lists and scalars. A result that would not come back the same holds the task.
 
+        A wait and a retry end the attempt with asyncio.CancelledError, so `except Exception` does not run, and
+        `finally` runs each time. Use `asyncio.gather`, task groups and timeouts only inside a step.
+
         The step is retried until it succeeds, raises a PermanentError or an AppError, or has used the `attempts` that you
         give it. It then raises an AppError with the code and the text of that exception. That error
         is recorded too, and ends the task unless the task catches it.
@@ -614,6 +617,7 @@ class Task(Reader, Generic[S]):
         """Returns the value that a handler gives to `tx.resolve`, or None after `timeout` seconds, of up to ten years.
 
         Without a `type`, the value is dicts, lists and scalars. A value that does not fit the type holds the task.
+        Do not resolve a wait with None, which the task cannot tell from the timeout.
         """
         return self._exchange.expect_await("wait_for()", lambda: self._wait(name, timeout, type))
 

@@ -47,7 +47,10 @@ class StreamType(Generic[S, D]):
         return self._declare("open", hook)
 
     def message(self, hook: StreamHook[S, D, P]) -> StreamHook[S, D, P]:
-        """Runs for each message of the client: a str, bytes or JSON. If it raises, the stream closes, and no later message runs."""
+        """Runs for each message of the client: a str, bytes or JSON. If it raises, the stream closes, and no later message runs.
+
+        Annotate binary messages with `bytes`, and JSON that a WebSocket sends as text with `pydantic.Json[Model]`.
+        """
         return self._declare("message", hook)
 
     def end(self, hook: Callable[[Tx[S], Stream[D]], Async[None]]) -> Callable[[Tx[S], Stream[D]], Async[None]]:
@@ -71,6 +74,13 @@ class SessionType(Generic[S]):
     `state` is a Pydantic model or a dataclass with a default for each field. Members may send each other the
     signals in `relay`. The methods are decorators of `async` functions, and return them unchanged. A handler's
     input is validated by its annotation, and input that is invalid fails with `bad_payload`.
+
+    A default must be a constant. To rename a field, keep its stored name: `coins: int = Field(0, alias="gold")`. A run
+    parses a field of 1 KiB or more only if it uses that field, unless the class has code that sees several fields: a
+    model validator, a validator that takes `info`, a serializer, a computed field, a post-init hook or extra fields.
+
+    A read of a collection, or a request of a task, fails its run unless you await it. A handler for which the node no
+    longer waits gets asyncio.CancelledError.
 
     A session expires when nobody has used it for `ttl` seconds, whoever has opened it: 90 days at most, or "never". An
     existing session gets a longer TTL when it is next used, and a shorter one only by `tx.shorten_ttl()` in `migrate`.
@@ -198,7 +208,10 @@ class SessionType(Generic[S]):
     def done(
         self, task: Callable[..., Async[R]]
     ) -> Callable[[Callable[[Tx[S], Outcome[R]], Async[None]]], Callable[[Tx[S], Outcome[R]], Async[None]]]:
-        """Declares the handler that applies the outcome of a task, exactly once. If it raises, it is retried like an alarm."""
+        """Declares the handler that applies the outcome of a task, exactly once. If it raises, it is retried like an alarm.
+
+        `outcome.error` has the text of the task's exception, so take care when you push it.
+        """
         handler = self._definition.find("task", task)
 
         def declare(function: Function) -> Function:
@@ -243,7 +256,8 @@ class SessionType(Generic[S]):
     def on_create(self, hook: Callable[[Tx[S]], Async[None]]) -> Callable[[Tx[S]], Async[None]]:
         """Runs once for each new session, whoever opens it, before `authorize` and all other handlers. `tx.identity` is the opener.
 
-        If it raises, requests fail with `upgrade_failed`, and it is retried. It never runs for a session that is older than the hook.
+        An AppError refuses the opener, and destroys the session. After any other error, requests fail with
+        `upgrade_failed`, and the hook is retried. It never runs for a session that is older than the hook.
         """
         return self._hook("create", hook)
 

@@ -87,7 +87,16 @@ export class Stream<In = any, Out = any> implements AsyncIterable<Out> {
 /** The type CloseEvent, which the types of Node.js do not declare under that name. */
 type WebSocketCloseEvent = Parameters<NonNullable<WebSocket['onclose']>>[0]
 
-/** The result of `session.webSocket`. Its event `close` also has the error with which the stream has ended, if there is one. */
+/**
+ * The result of `session.webSocket`. Its event `close` also has the error with which the stream has ended, if there is
+ * one. The close code is:
+ *
+ * - the code that a handler or you have passed to `close`, or else 1000
+ * - 1006 if the stream does not open, for a reason other than those of 1008
+ * - 1008 if the session or the access has ended, or the hook `open` has thrown an AppError
+ * - 1011 if a hook has failed, or a handler has failed the stream
+ * - 1012 for `stream_lost`, and 1013 for `stream_too_slow`
+ */
 export interface SessionWebSocket extends WebSocket {
   onclose: ((this: WebSocket, event: WebSocketCloseEvent & { readonly error?: BatonError }) => any) | null
 }

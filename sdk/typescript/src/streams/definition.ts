@@ -31,7 +31,10 @@ export interface StreamOptions {
 export interface StreamHooks<Context, Options = {}, Name extends string = string> {
   /** Runs when a client opens the stream. If it throws, the stream is refused, and `close` does not run. */
   open?: (tx: Context, s: StreamOf<Options, Name>, argument: ValueOf<Options, 'argument'>) => unknown
-  /** Runs for each message of the client. If it throws, the stream closes with that error, and later messages never run. */
+  /**
+   * Runs for each message of the client: a string, a Uint8Array or a JSON value. If it throws or is missing, the stream
+   * closes with an error, and later messages never run.
+   */
   message?: (tx: Context, s: StreamOf<Options, Name> & Postponable, message: ValueOf<Options, 'incoming'>) => unknown
   /**
    * Runs when the client has called `end`, and so will send no more messages. The stream stays open until a handler
@@ -39,7 +42,7 @@ export interface StreamHooks<Context, Options = {}, Name extends string = string
    */
   end?: (tx: Context, s: StreamOf<Options, Name>) => unknown
   /**
-   * Runs after the stream has closed, for whatever reason. If it throws, it is retried like an alarm.
+   * Runs after the stream has closed, for whatever reason, and cannot send. If it throws, it is retried like an alarm.
    */
   close?: (tx: Context, s: StreamInfo<ValueOf<Options, 'data'>, Name>, end: StreamEnd) => unknown
 }
