@@ -33,9 +33,10 @@ type SessionType struct {
 	// never runs for a session that was opened before the type had it. It may be nil.
 	OnCreate func(tx *Tx) error
 	// Authorize returns the permission of a user without a secret, up to [baton.PermitClose], or 0 to refuse the user. v has
-	// all acknowledged writes. A node uses a permission again for up to five seconds, for the same claims. A client that was
-	// admitted stays admitted, also through moves and crashes, until [Tx.Expel], a revocation, or credentials with other
-	// claims. If Authorize is nil, only a secret gives access. Clients use [baton.Client.Join].
+	// all acknowledged writes. A node uses a permission again for up to five seconds, for the same claims. For a connected
+	// client, Authorize runs again after a deploy, after a change of what it has read, and for credentials with other claims.
+	// [Tx.Expel] and a revocation end the access at once. If Authorize is nil, only a secret gives access. Clients use
+	// [baton.Client.Join].
 	Authorize func(v *View, r AccessRequest) (baton.Permission, error)
 	// AuthorizeOpen reports whether a user may open a session that does not exist. The session is then opened, shared and
 	// with the user's identity, and Authorize runs. If AuthorizeOpen is nil, no user opens a session by Join or Create.

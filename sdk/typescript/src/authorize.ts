@@ -42,8 +42,8 @@ export interface AuthorizationHooks<S, C> {
    * about clients that present the session's ticket (its access secret). Without the hook, all other users are refused.
    * The hook must change nothing, and may run several times. Throw an AppError to refuse the user with that error.
    *
-   * Nodes cache a permission for up to five seconds. A connected client keeps its access until `tx.expel` or a
-   * revocation, or until it presents a new token.
+   * Nodes cache a permission for up to five seconds. For a connected client, the hook runs again after a deploy, after a
+   * change of what it has read, and for a new token. `tx.expel` and a revocation end the access at once.
    */
   authorize?: (request: AccessRequest<S, C>) => Answer<Permission>
   /**
