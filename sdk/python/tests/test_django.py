@@ -214,7 +214,7 @@ def test_the_serializer_pickle_keeps_types_and_compares_them(site, visit):
     with override_settings(BATON_LOGINS=site | {"SERIALIZER": "pickle"}):
         assert visit(former, lambda session: session.update({})) == ["load", "prolong"]
         cookie = log_in(cart={"17": 2}, basket=Basket())
-        assert visit(cookie, lambda session: session.update({})) == ["load", "prolong"]
+        assert visit(cookie, lambda session: session.update({"user": session.pop("user")})) == ["load", "prolong"]
         assert visit(cookie, lambda session: session.update({"cart": {17: 2}})) == ["load", "save"]
     assert SessionStore(cookie)["cart"] == {17: 2}
 
