@@ -90,7 +90,7 @@ func startLaravel(t *testing.T, s site) {
 
 // guideSections returns the sections of the guide that have code, by their titles.
 func guideSections(t *testing.T) map[string]string {
-	page, err := os.ReadFile("../../docs/guides/redis/frameworks.md")
+	page, err := os.ReadFile("../../docs/guides/redis-frameworks.md")
 	rig.Must(t, err)
 	sections := map[string]string{}
 	for section := range strings.SplitSeq(string(page), "\n## ") {

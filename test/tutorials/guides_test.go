@@ -36,6 +36,9 @@ func readFragments(t *testing.T, language string) map[string]string {
 	rig.Must(t, err)
 	fragments := map[string]string{}
 	for _, page := range pages {
+		if filepath.Base(page) == "redis-frameworks.md" {
+			continue // test/redis runs its blocks
+		}
 		text, err := os.ReadFile(page)
 		rig.Must(t, err)
 		n := 0

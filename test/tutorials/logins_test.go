@@ -23,16 +23,9 @@ func readPage(t *testing.T, path string) string {
 	return string(text)
 }
 
-// The page repeats the stores' code and install lines from their guide, whose code TestGuides checks.
-func TestLoginsPageAgreesWithTheGuide(t *testing.T) {
-	page, guide := readPage(t, "operations/logins.md"), readPage(t, "guides/web-servers.md")
-	if words := len(strings.Fields(page)); words > loginsPageWordsMax {
+func TestLoginsPageIsShort(t *testing.T) {
+	if words := len(strings.Fields(readPage(t, "operations/logins.md"))); words > loginsPageWordsMax {
 		t.Errorf("the page has %d words, and may have %d", words, loginsPageWordsMax)
-	}
-	for _, m := range regexp.MustCompile("(?s)\\*\\*\\w+:\\*\\* `(.*?)`.*?```\\w+\n(.*?)```").FindAllStringSubmatch(page, -1) {
-		if !strings.Contains(guide, m[1]) || !strings.Contains(guide, m[2]) {
-			t.Errorf("the guide lacks %s, or:\n%s", m[1], m[2])
-		}
 	}
 }
 

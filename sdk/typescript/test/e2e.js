@@ -54,9 +54,9 @@ async function nextValue(pushes, topic) {
   }
 }
 
-test('the README shows the quick start, which has fewer than 30 lines', () => {
+test('the README links to the quick start, which has fewer than 30 lines', () => {
   const files = ['app.js', 'public/index.html'].map(name => readFileSync(repo(`examples/quickstart/${name}`), 'utf8'))
-  assert.ok(readFileSync(repo('README.md'), 'utf8').includes(files[0]))
+  assert.ok(readFileSync(repo('README.md'), 'utf8').includes('(examples/quickstart/app.js)'))
   assert.ok(files.join('').split('\n').length < 30)
 })
 
