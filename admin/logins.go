@@ -109,6 +109,8 @@ type SiteCounts struct {
 	LoginCounts
 	// HasServed is set if the site has saved or ended a login since its last reset.
 	HasServed bool `json:"has_served"`
+	// IsClosed is set while the site's former store is in charge.
+	IsClosed bool `json:"is_closed,omitempty"`
 }
 
 // LoginSelection selects logins of a site. Exactly one of User, Anonymous and All must be set.
@@ -143,10 +145,15 @@ func (a *Client) Logins(ctx context.Context, site, user string) (all []LoginInfo
 	}
 }
 
+// Site returns the counts and the state of a site. It fails with RETRY unless each cell has answered.
+func (a *Client) Site(ctx context.Context, name string) (SiteCounts, error) {
+	return call(ctx, a, MethodCountLogins, SiteRef{name})
+}
+
 // CountLogins returns the number of the selected logins. It fails with RETRY unless each cell has answered.
 // It fails with CONDITION_FAILED if the site has neither logins nor has served, as when its name is mistyped.
 func (a *Client) CountLogins(ctx context.Context, s LoginSelection) (uint64, error) {
-	counts, err := call(ctx, a, MethodCountLogins, SiteRef{s.Site})
+	counts, err := a.Site(ctx, s.Site)
 	switch {
 	case err != nil:
 		return 0, err
@@ -167,7 +174,8 @@ func (a *Client) EndLogins(ctx context.Context, req EndLoginsRequest) (EndedLogi
 	return call(ctx, a, MethodEndLogins, req)
 }
 
-// ResetSite lets a site import logins again. It fails with CONDITION_FAILED while the site has logins.
+// ResetSite lets a site import logins again. It fails with CONDITION_FAILED while the site has logins. That import undoes
+// each logout that the former store lacks, so check [SiteCounts].HasServed first.
 func (a *Client) ResetSite(ctx context.Context, site string) error {
 	_, err := call(ctx, a, MethodResetSite, SiteRef{site})
 	return err

@@ -73,16 +73,19 @@ func newLoginsEndCmd(con *console) *cobra.Command {
 
 func newLoginsResetCmd(con *console) *cobra.Command {
 	cmd := &cobra.Command{
-		Use:   "reset SITE [--yes]",
+		Use:   "reset SITE [--former-is-current] [--yes]",
 		Short: "End all logins of a site, and let it import logins again",
 		Long: "A site that has served refuses imports, because they would bring ended logins back. This command says how\n" +
-			"many logins the site has. With --yes it ends them, and allows imports again. Stop the site's web servers first.",
-		Example: "  baton logins reset shop --yes",
+			"many logins the site has. With --yes it ends them, and allows imports again. Stop the site's web servers first.\n" +
+			"If real users have logged out on Baton, move the site back instead: docs/guides/move-logins.md.",
+		Example: "  baton logins reset shop --former-is-current --yes",
 		Args:    cobra.ExactArgs(1),
 	}
 	e := bindLoginEnding(con, cmd)
 	e.selection.All = true
 	e.resets = true
+	cmd.Flags().BoolVar(&e.isFormerCurrent, "former-is-current", false,
+		"the former store lacks no logout, because only tests have used Baton, or because it is empty")
 	return cmd
 }
 
@@ -91,8 +94,8 @@ type loginEnding struct {
 	con       *console
 	cluster   clusterFlags
 	selection admin.LoginSelection
-	confirmed bool
-	resets    bool
+
+	confirmed, resets, isFormerCurrent bool
 }
 
 // endedLoginsJSON is the output of a loginEnding.
@@ -116,20 +119,27 @@ func bindLoginEnding(con *console, cmd *cobra.Command) *loginEnding {
 
 func (e *loginEnding) run(ctx context.Context) error {
 	var out endedLoginsJSON
+	var site admin.SiteCounts
 	err := e.cluster.callAdmin(ctx, func(ctx context.Context, a *admin.Client) (err error) {
+		if site, err = a.Site(ctx, e.selection.Site); err != nil {
+			return err
+		}
 		out.Selected, err = a.CountLogins(ctx, e.selection)
 		if e.resets && baton.CodeOf(err) == baton.CodeConditionFailed { // a script may reset a site before its first import
 			return nil
 		}
 		return err
 	})
+	if err == nil {
+		err = e.checkFormerStore(site)
+	}
 	switch {
 	case err == nil && !e.confirmed:
 		e.con.print(out, func(w io.Writer) { fmt.Fprintf(w, "logins selected: %d; add --yes to end them\n", out.Selected) })
 		return nil
 	case err == nil:
 		e.con.logf("logins selected: %d", out.Selected)
-	case e.confirmed && isTransient(err): // a cell that is down must not keep a thief logged in at the other cells
+	case e.confirmed && !e.resets && isTransient(err): // a cell that is down must not keep a thief logged in at the other cells
 		e.con.logf("the logins cannot be counted: %v", err)
 	default:
 		return err
@@ -151,6 +161,20 @@ func (e *loginEnding) run(ctx context.Context) error {
 			fmt.Fprintf(w, "site %s accepts an import again\n", e.selection.Site)
 		}
 	})
+	return nil
+}
+
+// checkFormerStore refuses a command after which the site's former store could bring an ended login back.
+func (e *loginEnding) checkFormerStore(site admin.SiteCounts) error {
+	switch {
+	case e.resets && site.HasServed && !e.isFormerCurrent:
+		return usageError{fmt.Errorf("site %s has served, so an import from its former store would undo the logouts since then. "+
+			"Move the site back first: see docs/guides/move-logins.md. If only tests have used Baton, or the former store is empty, "+
+			"add --former-is-current", e.selection.Site), "baton logins reset"}
+	case !e.resets && site.IsClosed:
+		err := fmt.Errorf("site %s is closed, and its former store is in charge: end the logins there", e.selection.Site)
+		return usageError{err, "baton logins end"}
+	}
 	return nil
 }
 

@@ -79,12 +79,17 @@ func TestTestsGetANode(t *testing.T) {
 		$0 logins end shop --user ada --yes 2>&1
 		post load '{"cookie": "a"}'
 		$0 logins end shpo --user ada --yes && exit 1
+		$0 logins reset shop --yes && exit 1
+		$0 logins reset shop --former-is-current --yes
 		$0 logins reset shop --yes
-		$0 logins reset shop --yes
+		run=$(post import '{}' | sed 's/.*"run":\([^,}]*\).*/\1/')
+		post import '{"live": true, "run": '$run'}'
+		$0 logins end shop --all --yes 2>&1 && exit 1
 		exit 7`, self)
 	want := regexp.MustCompile(
 		`(?s)2 \(all are logins.*shop +1 +1 +0 +test\n.*shop +save +2 .*EVICTED\ntest .* 1 +1 +0\nID .*\n[a-z2-7]{18} .*` +
-			`selected: 2; add --yes.*selected: 1\n.*logins ended: 1\n{"outcome":"ended"}\nlogins ended: 1\nsite shop accepts`,
+			`selected: 2; add --yes.*selected: 1\n.*logins ended: 1\n{"outcome":"ended"}\nlogins ended: 1\nsite shop accepts` +
+			`.*site shop is closed`,
 	)
 	if r.code != 7 || !want.MatchString(r.stdout) {
 		t.Errorf("the exit code is %d, after:\n%s\n%s", r.code, r.stdout, r.stderr)

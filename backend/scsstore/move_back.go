@@ -3,7 +3,6 @@ package scsstore
 import (
 	"context"
 	"errors"
-	"fmt"
 	"log"
 	"maps"
 	"slices"
@@ -15,10 +14,19 @@ import (
 // matchedAtOnce is the number of logins in one call of Match.
 const matchedAtOnce = 256
 
+// clockSlack covers small differences between clocks.
+const clockSlack = 2 * time.Second
+
+var errInUse = errors.New("scsstore: the former store has been in use since the import: if another site shares it, set Owns to say " +
+	"which logins are yours; otherwise stop all web servers, and let Owns return true")
+
 // MoveBackOptions configures [Store.MoveBack].
 type MoveBackOptions struct {
 	// Apply changes the former store. Without it, MoveBack only counts.
 	Apply bool
+	// Owns gets a token as the former store lists it, and its values. It reports whether the login is this site's, if another site
+	// shares that store. The others are left alone. Without it, MoveBack refuses a store that has got a login since the import.
+	Owns func(token string, values map[string]any) bool
 }
 
 // MoveBackReport says what [Store.MoveBack] does.
@@ -36,23 +44,23 @@ type MoveBackReport struct {
 //
 // It refuses a site that has not served since its import, and a former store of which no login lives on.
 func (s *Store) MoveBack(ctx context.Context, to Source, o MoveBackOptions) (MoveBackReport, error) {
-	count := &walk{store: s, former: to}
-	err := count.run(ctx)
-	if err == nil && count.report.Kept == 0 {
-		err = errors.New("no login of the former store lives on in Baton: check the site, the cluster, and the store's address and prefix")
+	count := &walk{store: s, former: to, owns: o.Owns}
+	if err := count.run(ctx); err != nil {
+		return MoveBackReport{}, err
 	}
-	if err != nil {
-		return MoveBackReport{}, fmt.Errorf("scsstore: %w. If you cannot move back, ClearFormer lets all users log in again", err)
+	if count.report.Kept == 0 {
+		return MoveBackReport{}, errors.New("scsstore: no login of the former store lives on in Baton: check the site, the cluster, " +
+			"and the store's address and prefix. If they are right, ClearFormer lets all users log in again")
 	}
 	if !o.Apply {
 		return count.report, nil
 	}
-	apply := &walk{store: s, former: to, deleted: map[string]bool{}, updates: true}
+	apply := &walk{store: s, former: to, owns: o.Owns, deleted: map[string]bool{}, updates: true}
 	if err := apply.run(ctx); err != nil {
 		return MoveBackReport{}, err
 	}
 	// This finds a store that ignores errors, and the logouts at a web server that has not stopped in time.
-	verify := &walk{store: s, former: to, deleted: apply.deleted}
+	verify := &walk{store: s, former: to, owns: o.Owns, deleted: apply.deleted}
 	if err := verify.run(ctx); err != nil {
 		return MoveBackReport{}, err
 	}
@@ -78,6 +86,7 @@ func ClearFormer(ctx context.Context, former Source) (int, error) {
 type walk struct {
 	store   *Store
 	former  Source
+	owns    func(token string, values map[string]any) bool
 	deleted map[string]bool // by this walk and earlier ones; nil if the walk only counts
 	updates bool
 
@@ -89,6 +98,12 @@ func (w *walk) run(ctx context.Context) error {
 	all, err := w.former.list(ctx)
 	if err != nil {
 		return err
+	}
+	if w.owns != nil {
+		maps.DeleteFunc(all, func(token string, data []byte) bool {
+			_, values, err := w.former.Manager.Codec.Decode(data)
+			return err != nil || !w.owns(token, values)
+		})
 	}
 	progress := w.former.progress()
 	for tokens := range slices.Chunk(slices.Collect(maps.Keys(all)), matchedAtOnce) {
@@ -114,6 +129,9 @@ func (w *walk) run(ctx context.Context) error {
 }
 
 func (w *walk) visit(ctx context.Context, token string, formerData []byte, l *backend.MatchedLogin, answered time.Time) error {
+	if l == nil && w.deleted == nil && w.owns == nil && w.beganAfterImport(formerData) {
+		return errInUse
+	}
 	data, err := w.convert(formerData, l)
 	if err != nil && w.updates {
 		onSkip := w.former.OnSkip
@@ -133,6 +151,13 @@ func (w *walk) visit(ctx context.Context, token string, formerData []byte, l *ba
 		return nil
 	}
 	return w.former.commit(ctx, token, data, answered.Add(l.Left))
+}
+
+// beganAfterImport tells that from the deadline of a former login. scs records no later use.
+func (w *walk) beganAfterImport(formerData []byte) bool {
+	deadline, _, err := w.former.Manager.Codec.Decode(formerData)
+	began := deadline.Add(-w.store.manager.Lifetime)
+	return err == nil && began.Sub(w.report.Imported) > clockSlack && time.Until(began) < clockSlack
 }
 
 // convert returns a login in the former store's encoding, or nil if that store must not keep it. It never gives a stored token

@@ -192,10 +192,23 @@ func testSCSSource(t *testing.T, client *backend.Client) {
 		t.Error("the way back has succeeded, although the former store still has an ended login")
 	}
 	stored.isDeaf = false
-	_, err = store.MoveBack(ctx, source, scsstore.MoveBackOptions{Apply: true})
+
+	// Another site that shares the former store gets a login, late enough to be told from those before the import.
+	report, err := store.MoveBack(ctx, source, scsstore.MoveBackOptions{})
+	rig.Must(t, err)
+	began := report.Imported.Add(3 * time.Second)
+	time.Sleep(time.Until(began))
+	data, err := former.Codec.Encode(began.Add(manager.Lifetime), map[string]any{"user": "admin"})
+	rig.Must(t, cmp.Or(err, stored.Commit(tokenOf("admin"), data, time.Now().Add(time.Hour))))
+	if _, err := store.MoveBack(ctx, source, scsstore.MoveBackOptions{Apply: true}); !strings.Contains(fmt.Sprint(err), "in use") {
+		t.Errorf("the way back to a shared store: %v", err)
+	}
+	owns := func(_ string, values map[string]any) bool { return values["user"] != "admin" }
+	rig.Must(t, stored.Delete(tokenOf("broken")))
+	_, err = store.MoveBack(ctx, source, scsstore.MoveBackOptions{Apply: true, Owns: owns})
 	rig.Must(t, err)
 	all, _ := stored.All()
-	if left, _ := stored.timeLeft(ctx, tokenOf("ada")); len(all) != 1 || left > 2*time.Minute || left <= 0 {
+	if left, _ := stored.timeLeft(ctx, tokenOf("ada")); len(all) != 2 || left > 2*time.Minute || left <= 0 {
 		t.Errorf("the former store has %d logins, and keeps one for %v that had a minute left", len(all), left)
 	}
 }

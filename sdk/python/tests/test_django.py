@@ -1,6 +1,7 @@
 """What only the store for Django has. test/logins has the rules that all stores share."""
 
 import asyncio
+import time
 import uuid
 from collections import Counter
 
@@ -256,8 +257,30 @@ def test_a_move_names_odd_logins_and_keeps_expiries(site, monkeypatch):
             import_logins(engine)
         assert import_logins(engine, on_skip=skipped.append) == 2
         assert [str(error).split("'")[3] for error in skipped] == ["typed", "large"]
-        with pytest.raises(SourceError, match="has served no save or logout.*clear_former"):
+        with pytest.raises(SourceError, match="has served no save or logout.*is up to date$"):
             move_back(engine)
         end_logins("bob")
         assert move_back(engine, apply=True)[-3:] == (1, 3, 0)
     assert list(written) == ["ada"] and 0 < written["ada"] < 120
+
+
+def test_the_way_back_leaves_alone_a_site_that_shares_the_engine(site, monkeypatch):
+    engine, written = "django.contrib.sessions.backends.cache", []
+    sessions = {user.ljust(32, "0"): FormerSession({"user": user}, 60) for user in ("ada", "bob", "admin")}
+    monkeypatch.setattr(Source, "list_keys", lambda *_, **__: [list(sessions)])
+    monkeypatch.setattr(Source, "read", lambda *_: sessions)
+    monkeypatch.setattr(Source, "delete", lambda _, keys: [sessions.pop(key) for key in keys])
+    monkeypatch.setattr(Source, "write", lambda _, key, data, row, left: written.append(data["user"]))
+    with override_settings(BATON_LOGINS=site | {"SERIALIZER": "json"}, SESSION_COOKIE_AGE=3600):
+        import_logins(engine)
+        end_logins("bob")
+        now = time.time
+        monkeypatch.setattr(time, "time", lambda: now() + 10)
+        assert move_back(engine).kept == 2
+        for name in ("admin", "new"):
+            sessions[name.ljust(32, "0")] = FormerSession({"user": "admin"}, 3600)
+            with pytest.raises(SourceError, match="has been in use since the import"):
+                move_back(engine, apply=True)
+        move_back(engine, apply=True, owns=lambda _, data: data["user"] != "admin")
+    assert written == ["ada"]
+    assert [session.data["user"] for session in sessions.values()] == ["ada", "admin", "admin"]

@@ -194,7 +194,7 @@ test('the way back keeps the expiry, and notices a wrong store and an ignored de
     destroy: (_, done) => done(),
   }
   await store.import(source)
-  await assert.rejects(store.moveBack(source), /has served no save or logout.*clearFormer/)
+  await assert.rejects(store.moveBack(source), /has served no save or logout.*is up to date$/)
   await store.endAll('bob')
   const wrong = { ...source, all: done => done(null, { [idOf('eve')]: newSession('eve') }) }
   await assert.rejects(store.moveBack(wrong, { apply: true }), /no login of the former store lives on/)
@@ -202,6 +202,47 @@ test('the way back keeps the expiry, and notices a wrong store and an ignored de
   await store.moveBack({ ...source, destroy: (id, done) => done(null, delete sessions[id]) }, { apply: true })
   assert.deepEqual(Object.keys(sessions), [idOf('ada')])
   assert.ok(sessions[idOf('ada')].cookie.expires - Date.now() < 120_000)
+})
+
+test('the way back leaves alone a site that shares the former store', async t => {
+  const { store } = await startSite(t)
+  const sessions = { [idOf('ada')]: newSession('ada'), [idOf('bob')]: newSession('bob') }
+  sessions[idOf('admin:eve')] = newSession('eve', { count: 0 })
+  const source = {
+    all: done => done(null, sessions),
+    set: (id, session, done) => done(null, (sessions[id] = session)),
+    destroy: (id, done) => done(null, delete sessions[id]),
+  }
+  await store.import(source)
+  await store.endAll('bob')
+  const now = Date.now
+  t.mock.method(Date, 'now', () => now() + 10_000)
+  assert.equal((await store.moveBack(source)).kept, 2)
+  const cookie = { originalMaxAge: 3_600_000, expires: new Date(Date.now() + 3_600_000) }
+  for (const name of ['admin:eve', 'admin:new']) {
+    const used = { ...sessions, [idOf(name)]: { cookie, user: 'eve', count: 42 } }
+    const shared = { ...source, all: done => done(null, used) }
+    await assert.rejects(store.moveBack(shared, { apply: true }), /has been in use since the import/)
+  }
+  sessions[idOf('admin:eve')] = sessions[idOf('admin:new')] = { cookie, user: 'eve', count: 42 }
+  await store.moveBack(source, { apply: true, owns: id => !id.startsWith('admin:') })
+  assert.deepEqual(
+    Object.values(sessions).map(({ user, count }) => [user, count]),
+    [
+      ['ada', undefined],
+      ['eve', 42],
+      ['eve', 42],
+    ],
+  )
+})
+
+test("an import does not replace the former store's ttl by the default", async t => {
+  const source = {
+    all: done => done(null, { [idOf('ada')]: { cookie: { originalMaxAge: null }, user: 'ada' } }),
+    ttl: 900,
+  }
+  await assert.rejects((await startSite(t)).store.import(source), /set ttlSeconds: 900/)
+  assert.equal(await (await startSite(t, { ttlSeconds: 900 })).store.import(source), 1)
 })
 
 test('a refusal without a callback is printed', async t => {

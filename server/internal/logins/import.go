@@ -93,8 +93,8 @@ func explainImportError(site string, err error) error {
 	case wire.Code_CONDITION_FAILED:
 		return wire.Errorf(
 			code,
-			"site %[1]s has served requests, so an import could undo a logout, or another import has begun since this one. "+
-				"To start over, stop the site and run `baton logins reset %[1]s`, which ends all its logins",
+			"site %s has served a save, a logout or a revocation, so an import could undo a logout, or another import has begun since "+
+				"this one. To start over, move the site back, or see `baton logins reset --help`",
 			site,
 		)
 	case wire.Code_BUDGET_EXCEEDED:

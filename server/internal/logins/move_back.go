@@ -67,7 +67,11 @@ func checkMayMoveBack(name string, site siteState) error {
 	case site.isClosed:
 		return wire.Errorf(wire.Code_CONDITION_FAILED, "site %s has moved back already, or has not finished its move to this cluster", name)
 	case !site.hasServed:
-		return wire.Errorf(wire.Code_CONDITION_FAILED, "site %s has served no save or logout here: check its name and the cluster", name)
+		return wire.Errorf(
+			wire.Code_CONDITION_FAILED,
+			"site %s has served no save or logout here. If its name and the cluster are right, its former store is up to date",
+			name,
+		)
 	}
 	return nil
 }

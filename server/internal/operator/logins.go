@@ -71,7 +71,8 @@ func (o *Operator) countLogins(ctx context.Context, ref admin.SiteRef) (counts a
 	}
 	o.cfg.State.View(func(st *state.Reader) {
 		counts.LoginCounts = usage.OfSite(st, ref.Site)
-		counts.HasServed = st.Site(ref.Site).HasServed
+		site := st.Site(ref.Site)
+		counts.HasServed, counts.IsClosed = site.HasServed, site.IsClosed
 	})
 	return counts, nil
 }
@@ -80,6 +81,7 @@ func (a allCells) countLogins(ctx context.Context, ref admin.SiteRef) (sum admin
 	for _, r := range callAllCells(ctx, a.o, admin.MethodCountLogins, ref) {
 		sum.Add(r.resp.LoginCounts)
 		sum.HasServed = sum.HasServed || r.resp.HasServed
+		sum.IsClosed = sum.IsClosed || r.resp.IsClosed
 		failure = cmp.Or(failure, r.err)
 	}
 	return sum, failure

@@ -50,10 +50,15 @@ export abstract class BaseClient {
     { timeoutMs = 15_000, attemptTimeoutMs = 1000 }: ClientOptions,
   ) {
     const urls = (typeof nodes === 'string' ? nodes.split(',') : nodes)
-      .map(url => url.trim().replace(/\/+$/, ''))
+      .map(url =>
+        url
+          .trim()
+          .replace(/\/+$/, '')
+          .replace(/^https?:/i, scheme => scheme.toLowerCase()),
+      )
       .filter(Boolean)
-    if (urls.length === 0 || !urls.every(url => /^https?:\/\/./.test(url)))
-      throw new TypeError('set nodes to URLs such as http://127.0.0.1:7400')
+    if (urls.length === 0 || !urls.every(url => /^https?:\/\/\S+$/.test(url)))
+      throw new TypeError('set nodes to URLs such as http://127.0.0.1:7400, with commas between them')
     const http = new HTTPTransport(urls, attemptTimeoutMs)
     this.shared = {
       http,

@@ -2,7 +2,7 @@
 import type { SessionData } from 'express-session'
 import type { LoginContents } from '../backend.js'
 import { asBuffer } from '../backend/login-contents.js'
-import { isIndependent, type LoginStoreOptions } from './options.js'
+import { defaultTTLSeconds, isIndependent, type LoginStoreOptions } from './options.js'
 
 /** A hundred years. */
 const secondsMax = 3_155_760_000
@@ -37,7 +37,7 @@ export function encode(options: LoginStoreOptions, session: SessionData, deadlin
   cookie.originalMaxAge = seconds && seconds * 1000
   main.cookie = cookie
 
-  const { ttlSeconds = 86_400, lifetimeSeconds } = options
+  const { ttlSeconds = defaultTTLSeconds, lifetimeSeconds } = options
   if (lifetimeSeconds) deadlineMs ||= Date.now() + toMs(lifetimeSeconds)
   if (seconds !== null && seconds <= 0) deadlineMs = 1 // the cookie has expired
   return { user, value: JSON.stringify(main), fields, ttlMs: toMs(seconds ?? ttlSeconds), deadlineMs }

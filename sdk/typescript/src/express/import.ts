@@ -2,7 +2,7 @@
 import type { SessionData } from 'express-session'
 import type { ImportedLogin, Logins } from '../backend.js'
 import { encode, nameOf } from './contents.js'
-import type { LoginStoreOptions } from './options.js'
+import { defaultTTLSeconds, type LoginStoreOptions } from './options.js'
 import { findTimeLeft, listGroups, type MoveOptions, printProgress, skipError, type Source } from './source.js'
 
 export interface ImportOptions extends MoveOptions {
@@ -32,6 +32,7 @@ export function importFrom(
       for (const [index, [cookie, session]] of group.entries()) {
         const ttlLeftMs = timesLeft[index]
         if (ttlLeftMs === undefined) continue
+        checkTTL(source, options, session)
         try {
           yield { ...convert(options, session), cookie, ttlLeftMs }
         } catch (error) {
@@ -45,6 +46,13 @@ export function importFrom(
     progress,
     onRefusal: ({ cookie, user }, error) => onSkip(skipError(cookie, user, error)),
   })
+}
+
+/** Refuses to replace the former store's own idle timeout by the default. */
+function checkTTL({ ttl }: Source, { ttlSeconds }: LoginStoreOptions, session: SessionData | Error): void {
+  if (ttlSeconds || typeof ttl !== 'number' || ttl === defaultTTLSeconds || session instanceof Error) return
+  if (session?.cookie && !session.cookie.expires)
+    throw new TypeError(`the former store keeps sessions for ${ttl} seconds: set ttlSeconds: ${ttl} in Baton's store`)
 }
 
 /** Returns undefined if the session is so odd that it has no user, and is not anonymous either. */

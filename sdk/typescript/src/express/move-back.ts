@@ -1,11 +1,13 @@
 // Brings a site's former store up to date, so that the site can go back to it.
+import type { SessionData } from 'express-session'
 import type { Logins, MatchedLogin } from '../backend.js'
 import { decode, toJSON } from './contents.js'
 import { findUser } from './import.js'
-import type { LoginStoreOptions } from './options.js'
+import { defaultTTLSeconds, type LoginStoreOptions } from './options.js'
 import {
   destroySession,
   type Entry,
+  findTimeLeft,
   listGroups,
   type MoveOptions,
   printProgress,
@@ -16,6 +18,11 @@ import {
 export interface MoveBackOptions extends MoveOptions {
   /** Changes the former store. Without it, `moveBack` only counts. */
   apply?: boolean
+  /**
+   * Returns whether a session is this site's, if another site shares the former store. The others are left alone. Without it,
+   * `moveBack` refuses a former store that has been in use since the import.
+   */
+  owns?(id: string, session: SessionData): boolean
 }
 
 export interface MoveBackReport {
@@ -29,25 +36,29 @@ export interface MoveBackReport {
   lost: number
 }
 
-type Visit = (id: string, login: MatchedLogin | undefined) => unknown
+type Visit = (entry: Entry, login: MatchedLogin | undefined, imported: Date) => unknown
+
+/** Covers expiries in whole seconds, and small differences between clocks. */
+const slackMs = 2000
 
 export async function moveBack(
   source: Source,
   logins: Logins,
   options: LoginStoreOptions,
-  { apply, progress = printProgress() }: MoveBackOptions,
+  { apply, owns, progress = printProgress() }: MoveBackOptions,
 ): Promise<MoveBackReport> {
   /** A stored cookie never gets another user, because the former store may have had a logout since the import. */
   const livesOn = ([, session]: Entry, login?: MatchedLogin) => login && login.user === findUser(options, session)
 
   /** Calls `visit` for each session of the former store, with its login if that is to be kept. */
-  async function walk(visit?: Visit): Promise<MoveBackReport> {
+  async function walk(visit: Visit): Promise<MoveBackReport> {
     const report = { cluster: '', site: options.site, imported: new Date(0), kept: 0, deleted: 0, lost: 0 }
     let keptUsers = 0
-    for await (const group of listGroups(source)) {
+    for await (const listed of listGroups(source)) {
+      const group = listed.filter(([id, session]) => !owns || (!(session instanceof Error) && owns(id, session)))
       const { cluster, imported, users, logins: matched } = await logins.match(group.map(([id]) => id))
       const kept = group.map((entry, index) => (livesOn(entry, matched[index]) ? matched[index] : undefined))
-      await Promise.all(group.map(async ([id], index) => visit?.(id, kept[index])))
+      await Promise.all(group.map(async (entry, index) => visit(entry, kept[index], imported)))
       for (const login of kept) report[login ? 'kept' : 'deleted']++
       keptUsers += kept.filter(login => login?.user).length
       Object.assign(report, { cluster, imported, lost: Math.max(users - keptUsers, 0) })
@@ -56,23 +67,28 @@ export async function moveBack(
     return report
   }
 
-  const counted = await walk().catch(refuse)
+  const counted = await walk(async (entry, login, imported) => {
+    if (!owns && (await isUsedSince(imported, source, options, entry, login)))
+      throw new Error(
+        'the former store has been in use since the import: if another site shares it, pass owns to say which sessions are ' +
+          'yours; otherwise stop all web servers, and pass owns: () => true',
+      )
+  })
   if (counted.kept === 0)
-    refuse(
-      new Error(
-        "no login of the former store lives on in Baton: check the site, the cluster, and the store's address and prefix",
-      ),
+    throw new Error(
+      "no login of the former store lives on in Baton: check the site, the cluster, and the store's address and prefix. " +
+        'If they are right, clearFormer lets all users log in again',
     )
   if (!apply) return counted
 
   const deleted = new Set<string>()
-  const report = await walk((id, login) => {
+  const report = await walk(([id], login) => {
     if (login) return setSession(source, id, decode(toJSON(login)), login.leftMs)
     deleted.add(id)
     return destroySession(source, id)
   })
   // This finds a store that ignores errors, and the logouts at a web server that has not stopped in time.
-  await walk((id, login) => {
+  await walk(([id], login) => {
     if (deleted.has(id))
       throw new Error('the former store still has a login that was deleted: stop all web servers, and repeat the call')
     return login ?? destroySession(source, id)
@@ -92,6 +108,20 @@ export async function clearFormer(source: Source): Promise<number> {
   return count
 }
 
-function refuse(cause: Error): never {
-  throw new Error(`${cause.message}. If you cannot move back, clearFormer lets all users log in again`, { cause })
+/**
+ * Tells from its expiry whether a session was saved or touched after a time. An earlier `moveBack` does not count, because it
+ * has left the expiry of Baton's login.
+ */
+async function isUsedSince(
+  time: Date,
+  source: Source,
+  { ttlSeconds = defaultTTLSeconds }: LoginStoreOptions,
+  [id, session]: Entry,
+  login?: MatchedLogin,
+): Promise<boolean> {
+  if (!session || session instanceof Error) return false
+  const leftMs = (await findTimeLeft(source, id, session)) ?? 0
+  const ttlMs = session.cookie?.originalMaxAge ?? 1000 * (typeof source.ttl === 'number' ? source.ttl : ttlSeconds)
+  const idleMs = ttlMs - leftMs
+  return leftMs > (login?.leftMs ?? 0) + slackMs && idleMs > -slackMs && idleMs < Date.now() - time.getTime() - slackMs
 }

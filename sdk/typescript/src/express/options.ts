@@ -19,6 +19,8 @@ export interface LoginStoreOptions {
   lifetimeSeconds?: number
 }
 
+export const defaultTTLSeconds = 86_400
+
 const names = ['site', 'user', 'independent', 'client', 'ttlSeconds', 'lifetimeSeconds']
 
 /** Throws a TypeError that says what to write. The client checks the site's name. */

@@ -10,6 +10,8 @@ export type Source = Pick<Store, 'all'> &
     ids?(callback: (error: unknown, ids?: any) => void): unknown
     client?: unknown
     prefix?: unknown
+    /** In connect-redis, the seconds for which a session lasts whose cookie has no `maxAge`. */
+    ttl?: unknown
   }
 
 /** What a move needs of a client of node-redis or ioredis. */
@@ -84,8 +86,9 @@ async function listAll(source: Source): Promise<Entry[]> {
 /** Finds the sessions whose malformed JSON has failed `all`. */
 async function* readOneByOne(source: Source, ids: string[]): AsyncIterable<Entry[]> {
   const read = (id: string) =>
-    getSession(source, id)
-      .catch(error => (error instanceof SyntaxError ? new Error('it is not valid JSON') : Promise.reject(error)))
+    getSession(source, id).catch(error =>
+      error instanceof SyntaxError ? new Error('it is not valid JSON') : Promise.reject(error),
+    )
   while (ids.length > 0) {
     const group = await Promise.all(ids.splice(-requestsAtOnce).map(async id => [id, await read(id)]))
     yield group.filter((entry): entry is Entry => Boolean(entry[1]))

@@ -19,9 +19,12 @@ from ._sources import FormerSession, Source, SourceError, UnreadableRowError
 _PROGRESS_INTERVAL = 5
 # How much of a key an error may show: enough to find its session, and far too little to use it.
 _SHOWN_CHARS_MAX = 6
+# Covers expiries in whole seconds, and small differences between clocks.
+_SLACK_SECONDS = 2
 
 Progress = Callable[[int], object]
 OnSkip = Callable[[SourceError], object]
+Owns = Callable[[str, dict[str, Any]], bool]
 
 
 def import_logins(
@@ -96,7 +99,12 @@ class MoveBackReport(NamedTuple):
 
 
 def move_back(
-    engine: str, *, apply: bool = False, on_skip: OnSkip | None = None, progress: Progress | None = None
+    engine: str,
+    *,
+    apply: bool = False,
+    owns: Owns | None = None,
+    on_skip: OnSkip | None = None,
+    progress: Progress | None = None,
 ) -> MoveBackReport:
     """Brings your former SESSION_ENGINE up to date, so that your site can go back to it without undoing a logout.
 
@@ -106,26 +114,27 @@ def move_back(
     It raises SourceError for a site that has not served since its import, and for an engine of which no login lives on.
 
     apply: changes the former engine. Without it, move_back only counts.
+    owns: gets the key and the data of a session, and returns whether it is this site's, if another site shares the engine. The
+        others are left alone. Without it, move_back refuses an engine that has been in use since the import.
     on_skip: gets a SourceError for each login that is deleted because it cannot be copied. By default, that is printed.
     progress: is as in import_logins.
     """
     source, progress = Source(engine), progress or _print_progress()
-    advice = "If you cannot move back, clear_former lets all users log in again"
     try:
-        report = _walk(source, progress)
+        report = _walk(source, owns, progress)
     except BatonError as error:
-        raise SourceError(f"{error}. {advice}") from error
+        raise SourceError(str(error)) from error
     if report is None or report.kept == 0:
         raise SourceError(
-            f"no login of {engine} lives on in Baton: check the site, the cluster, CACHES and DATABASES. {advice}"
+            f"no login of {engine} lives on in Baton: check the site, the cluster, CACHES and DATABASES."
+            " If they are right, clear_former lets all users log in again"
         )
     if not apply:
         return report
     deleted: set[str] = set()
-    report = _walk(source, progress, deleted, on_skip or _print) or report
-    _walk(
-        source, progress, deleted
-    )  # finds a cache that ignores errors, and the logouts at a web server that has not stopped in time
+    report = _walk(source, owns, progress, deleted, on_skip or _print) or report
+    # This finds a cache that ignores errors, and the logouts at a web server that has not stopped in time.
+    _walk(source, owns, progress, deleted)
     load_options().logins.leave()
     return report
 
@@ -143,7 +152,11 @@ def clear_former(engine: str) -> int:
 
 
 def _walk(
-    source: Source, progress: Progress, deleted: set[str] | None = None, on_skip: OnSkip | None = None
+    source: Source,
+    owns: Owns | None,
+    progress: Progress,
+    deleted: set[str] | None = None,
+    on_skip: OnSkip | None = None,
 ) -> MoveBackReport | None:
     """Compares all sessions of a former engine with the logins in Baton. It returns None if there are none.
 
@@ -172,8 +185,16 @@ def _walk(
             raise SourceError(
                 "the former engine still has a session that was deleted: stop all web servers, and repeat the call"
             )
-        sessions, matches, ended = source.read(keys), options.logins.match(keys), []
+        sessions = source.read(keys)
+        if owns:
+            keys = [k for k in keys if k not in sessions or (isinstance(d := sessions[k].data, dict) and owns(k, d))]
+        matches, ended = options.logins.match(keys), []
         for key, login in zip(keys, matches.logins):
+            if deleted is None and not owns and _is_used_since(matches.imported, sessions.get(key), login):
+                raise SourceError(
+                    "the former engine has been in use since the import: if another site shares it, pass owns to say which"
+                    " sessions are yours; otherwise stop all web servers, and pass owns=lambda *_: True"
+                )
             if login and keep(key, sessions.get(key), login):
                 kept += 1
                 kept_users += login.user != ""
@@ -189,6 +210,22 @@ def _walk(
     return MoveBackReport(
         matches.cluster, options.site, matches.imported, kept, count - kept, max(matches.users - kept_users, 0)
     )
+
+
+def _is_used_since(moment: datetime, session: FormerSession | None, login: MatchedLogin | None) -> bool:
+    """Tells from its expiry whether a session was saved after a moment.
+
+    An earlier move_back does not count, because it has left the expiry of Baton's login.
+    """
+    if session is None or isinstance(session.data, Exception):
+        return False
+    if session.seconds_left <= (login.left if login else 0) + _SLACK_SECONDS:
+        return False
+    try:
+        idle: float = ttl_options(SessionBase(), session.data).get("ttl", 0) - session.seconds_left
+    except (TypeError, ValueError):  # an odd expiry, which the import has skipped
+        return False
+    return -_SLACK_SECONDS < idle < time.time() - moment.timestamp() - _SLACK_SECONDS
 
 
 def _find_user(session: FormerSession) -> str | None:
