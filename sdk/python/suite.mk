@@ -15,7 +15,7 @@ python-package: python-tools
 .PHONY: python-types
 python-types: python-tools-if-possible
 	@if $(HAS_PYTHON); \
-	then bin/python-env/bin/mypy --strict --cache-dir bin/mypy-cache sdk/python/src/baton; \
+	then bin/python-env/bin/mypy --strict --cache-dir bin/mypy-cache sdk/python/src/baton examples/guides/python; \
 	else echo 'SKIPPED: mypy, which needs Python 3.11 or later with venv'; fi
 
 .PHONY: test-python

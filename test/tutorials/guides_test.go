@@ -14,12 +14,14 @@ import (
 	"github.com/baton-cluster/baton/test/rig"
 )
 
-// The guides show fragments. testdata/LANGUAGE.txt has the programs around them, in which a line such as "@ alarms 2"
-// stands for the second block of that language in docs/guides/alarms.md.
+// The guides show fragments. testdata/LANGUAGE.txt has the programs around them, in which a line such as "@ streams 2"
+// stands for the second block of that language in streams.md, in one of pageFolders. For Python and Go it also has the
+// tests of examples/guides.
 var (
 	codeBlock   = regexp.MustCompile("(?s)```(\\w+)\n(.*?)```")
 	placeholder = regexp.MustCompile(`(?m)^([ \t]*)@ (\S+ \d+)\n`)
 	fences      = map[string][]string{"go": {"go"}, "python": {"python"}, "typescript": {"ts", "tsx", "js"}}
+	pageFolders = []string{"concepts", "guides", "security"}
 
 	// The fragment "tutorial 1" is a tutorial's finished room, in which refusedWork replaces the slow work of the task.
 	slowWork    = regexp.MustCompile(`(?m)^([ \t]*).* your slow work.*$`)
@@ -30,10 +32,14 @@ var (
 	}
 )
 
-// readFragments returns the guides' blocks of a language, by names such as "alarms 2".
+// readFragments returns the guides' blocks of a language, by names such as "streams 2".
 func readFragments(t *testing.T, language string) map[string]string {
-	pages, err := filepath.Glob(filepath.Join(root, "docs", "guides", "*.md"))
-	rig.Must(t, err)
+	var pages []string
+	for _, folder := range pageFolders {
+		found, err := filepath.Glob(filepath.Join(root, "docs", folder, "*.md"))
+		rig.Must(t, err)
+		pages = append(pages, found...)
+	}
 	fragments := map[string]string{}
 	for _, page := range pages {
 		if filepath.Base(page) == "redis-frameworks.md" {
@@ -82,7 +88,7 @@ func writePrograms(t *testing.T, language string) (dir string) {
 	return dir
 }
 
-// TestGuides checks the types of all code in the guides, and runs the handlers in the test kits.
+// TestGuides checks the types of all code in the guides and in examples/guides, and runs the handlers in the test kits.
 func TestGuides(t *testing.T) {
 	clone, err := filepath.Abs(root)
 	rig.Must(t, err)

@@ -3,6 +3,7 @@
 import inspect
 import json
 import re
+import shutil
 import subprocess
 import sys
 from pathlib import Path
@@ -14,42 +15,14 @@ import baton
 
 ROOT = Path(__file__).parents[3]
 
-#: The module with the reader's own code, which the guide to workflows imports.
-SERVICES = """
-from pydantic import BaseModel
-
-
-class Receipt(BaseModel):
-    declined: bool = False
-
-
-class Bank:
-    async def charge(self, cents: int, key: str) -> Receipt:
-        return Receipt()
-
-    async def refund(self, receipt: Receipt, key: str) -> None: ...
-
-
-class Depot:
-    async def ship(self, order: str, key: str) -> str:
-        return "label"
-
-
-bank = Bank()
-depot = Depot()
-"""
-
 
 @pytest.fixture
 def programs(tmp_path):
-    """A folder with the blocks that begin with the name of a file. Blocks with the same name are joined."""
-    pages = [ROOT / "docs" / "reference" / "python.md", *sorted((ROOT / "docs" / "guides").glob("*.md"))]
-    pages.sort(key=lambda page: page.name != "calls.md")  # it begins cart.py, which other guides continue
-    text = "".join(page.read_text(encoding="utf-8") for page in pages)
-    for name, code in re.findall(r"```python\n# (\w+\.py)\b.*?\n(.*?)```", text, re.DOTALL):
-        with open(tmp_path / name, "a", encoding="utf-8") as file:
-            file.write(code + "\n\n")
-    (tmp_path / "services.py").write_text(SERVICES)
+    """A folder with the examples, and with the blocks of the guide to LangGraph that begin with the name of a file."""
+    shutil.copytree(ROOT / "examples" / "guides" / "python", tmp_path, dirs_exist_ok=True)
+    text = (ROOT / "docs" / "guides" / "langgraph.md").read_text(encoding="utf-8")
+    for name, code in re.findall(r"```python\n# (\w+\.py)\n(.*?)```", text, re.DOTALL):
+        (tmp_path / name).write_text(code, encoding="utf-8")
     return tmp_path
 
 
@@ -60,25 +33,26 @@ def test_programs_have_strict_types_and_pass_their_tests(programs):
         cwd=programs,
         check=True,
     )
-    subprocess.run([sys.executable, "-m", "pytest", "-q"], cwd=programs, check=True)
+    subprocess.run([sys.executable, "-m", "pytest", "-q", "testing.py"], cwd=programs, check=True)
 
 
 @pytest.mark.nodes
-def test_quick_start_is_reloaded(programs):
+def test_cart_is_reloaded(programs):
     with running(
-        [BATON, "dev", "--port", "0", "--json", "--", sys.executable, "app.py"],
+        [BATON, "dev", "--port", "0", "--json", "--", sys.executable, "handlers.py"],
         cwd=programs,
         stdout=subprocess.PIPE,
         stderr=subprocess.PIPE,
         text=True,
     ) as dev:
         with baton.BackEnd(json.loads(dev.stdout.readline())["urls"], "dev", timeout=60) as client:
-            counter, app = client.session("counter:1"), programs / "app.py"
-            assert counter.call("add", 5, open=True) == 5
-            app.write_text(app.read_text().replace("+= n", "+= 10 * n"))
+            cart, app = client.session("cart:1"), programs / "handlers.py"
+            assert cart.call("add", {"sku": "tea", "cents": 5}, open=True) == 1
+            app.write_text(app.read_text().replace("+= item", "+= 10 * item"))
             assert any(line == "baton: leaving\n" for line in dev.stderr)
             assert any(line.startswith("baton: connected to") for line in dev.stderr)
-            assert counter.call("add", 1) == 15
+            assert cart.call("add", {"sku": "tea", "cents": 1}) == 2
+            assert cart.query("total") == 15
 
 
 def test_agent_with_an_approval(cluster, programs):
