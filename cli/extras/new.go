@@ -48,7 +48,7 @@ func newProjectCmd(con extension.Console) *cobra.Command {
 		if err := scaffold.CopySDK(ctx, args[0], clone); err != nil {
 			return con.LocalError(err)
 		}
-		out := projectJSON{Dir: args[0], Language: language, Tutorial: filepath.Join(clone, "docs", "start", language+".md")}
+		out := projectJSON{Dir: args[0], Language: language, Tutorial: scaffold.TutorialPath(args[0], clone, language)}
 		con.Print(out, func(w io.Writer) {
 			fmt.Fprintf(w, "Your project is ready. Run it on three nodes:\n  make -C %q dev\n\nIts tutorial is %s\n", out.Dir, out.Tutorial)
 		})

@@ -64,6 +64,15 @@ func Write(dir, language string) error {
 	return writeFolder(dir, "templates/"+language)
 }
 
+// TutorialPath returns the tutorial of the project in dir: for TypeScript a page of the clone's manual, and otherwise the
+// project's README.
+func TutorialPath(dir, clone, language string) string {
+	if language == "typescript" {
+		return filepath.Join(clone, "docs", "start", "tutorial.md")
+	}
+	return filepath.Join(dir, "README.md")
+}
+
 // CopySDK copies Baton's package from a clone into the project in dir, as its user does for an update. clone is a result of
 // FindClone. It needs make, and for TypeScript npm.
 func CopySDK(ctx context.Context, dir, clone string) error {

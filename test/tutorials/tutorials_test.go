@@ -1,4 +1,4 @@
-// Package tutorials follows the pages in docs/start as a reader does, and checks the code in docs/guides.
+// Package tutorials follows the tutorials as a reader does, and checks the code of the manual and of examples/guides.
 package tutorials
 
 import (
@@ -19,6 +19,8 @@ var (
 	fileBlock = regexp.MustCompile("(?s)```\\w+\n(?://|#|<!--) ([\\w/.]+\\.\\w+)(?: -->)?\n(.*?)```")
 	// curlBlock is a block of shell commands that calls the nodes.
 	curlBlock = regexp.MustCompile("```sh\n([^`]*curl [^`]*)```")
+	// clonePath is a path in Baton's clone. A project's README cannot link there, because the clone may be anywhere.
+	clonePath = regexp.MustCompile("`((?:docs|examples)/[^`]+)`")
 )
 
 // tutorial holds the code of a page.
@@ -29,21 +31,29 @@ type tutorial struct {
 	killScript, guestScript string
 }
 
-func readTutorial(t *testing.T, language string) tutorial {
-	page, err := os.ReadFile(filepath.Join(root, "docs", "start", language+".md"))
+// readTutorialText returns the tutorial that "baton new" names.
+func readTutorialText(t *testing.T, language string) string {
+	dir := t.TempDir()
+	rig.Must(t, scaffold.Write(dir, language))
+	text, err := os.ReadFile(scaffold.TutorialPath(dir, root, language))
 	rig.Must(t, err)
+	return string(text)
+}
+
+func readTutorial(t *testing.T, language string) tutorial {
+	page := readTutorialText(t, language)
 	tut := tutorial{shown: map[string]string{}, replaced: map[string]string{}}
-	for _, m := range fileBlock.FindAllStringSubmatch(string(page), -1) {
+	for _, m := range fileBlock.FindAllStringSubmatch(page, -1) {
 		if name, code := m[1], m[2]; tut.shown[name] == "" {
 			tut.shown[name] = code
 		} else {
 			tut.replaced[name] = code
 		}
 	}
-	scripts := curlBlock.FindAllStringSubmatch(string(page), -1)
+	scripts := curlBlock.FindAllStringSubmatch(page, -1)
 	if len(tut.shown) != 4 || len(tut.replaced) != 1 || len(scripts) != 2 {
 		t.Fatalf(
-			"%s.md shows %d files, replaces %d, and has %d scripts; want 4, 1 and 2",
+			"the tutorial for %s shows %d files, replaces %d, and has %d scripts; want 4, 1 and 2",
 			language,
 			len(tut.shown),
 			len(tut.replaced),
@@ -62,7 +72,17 @@ func TestPagesShowTheTemplates(t *testing.T) {
 			written, err := os.ReadFile(filepath.Join(dir, name))
 			rig.Must(t, err)
 			if string(written) != shown {
-				t.Errorf("%s.md does not show %s as it is in a new project", language, name)
+				t.Errorf("the tutorial for %s does not show %s as it is in a new project", language, name)
+			}
+		}
+	}
+}
+
+func TestTutorialsNameExistingPaths(t *testing.T) {
+	for _, language := range scaffold.Languages {
+		for _, m := range clonePath.FindAllStringSubmatch(readTutorialText(t, language), -1) {
+			if _, err := os.Stat(filepath.Join(root, m[1])); err != nil {
+				t.Errorf("the tutorial for %s: %v", language, err)
 			}
 		}
 	}
