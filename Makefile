@@ -171,11 +171,16 @@ fmt-check: ## fail if a file is not formatted
 	TOOLS=$(TOOLS) tools/format.sh check
 
 .PHONY: generate
-generate: ## write the protobuf code and the code for error codes again
+generate: generate-code ## write the protobuf code, the error codes and the reference again
+	WRITE_GOLDEN=1 $(GO) test -count=1 -run '^TestReferenceHasEach' ./cli ./gateway/redis ./test/application ./test/reference
+
+# Tests fail on a stale reference, so generate-check need not link them.
+.PHONY: generate-code
+generate-code:
 	cd tools && $(GO) run ./codegen .. && $(GO) run ./protogen ../internal $(PROTOS)
 
 .PHONY: generate-check
-generate-check: generate ## fail if the committed code is not what generate writes
+generate-check: generate-code ## fail if the committed code is not what generate writes
 	git diff --exit-code -- $$(git grep -l '^.\{0,5\}Code generated .*\(protoc-gen-go\|codes.yaml\)') docs/protocol.json
 
 .PHONY: sdk

@@ -57,7 +57,7 @@ const (
 	CodeUnknownMethod = Code(wire.Code_UNKNOWN_METHOD)
 	// The method may write: use Call, not Query. Or the client is a listener, which may only query.
 	CodeNotReadOnly = Code(wire.Code_NOT_READ_ONLY)
-	// The handler has failed with an error that is no AppError. Only back ends, internal callers and the log get its text.
+	// The handler has failed with an error that is no AppError. Only backends, internal callers and the log get its text.
 	CodeHandlerError = Code(wire.Code_HANDLER_ERROR)
 	// The handler panicked, and the stack is in the log of the node; or three nodes ended while it ran.
 	CodeHandlerPanic = Code(wire.Code_HANDLER_PANIC)
@@ -69,7 +69,7 @@ const (
 	CodeWrongCluster = Code(wire.Code_WRONG_CLUSTER)
 	// The client's credentials do not allow this, or the certificate; the message says why.
 	CodeNotAuthorised = Code(wire.Code_NOT_AUTHORISED)
-	// No node answered, or there is no majority.
+	// No node answered, or there is no quorum.
 	CodeUnavailable = Code(wire.Code_UNAVAILABLE)
 	// The node has too much work.
 	CodeOverloaded = Code(wire.Code_OVERLOADED)
@@ -87,7 +87,7 @@ const (
 	CodeQuotaExceeded = Code(wire.Code_QUOTA_EXCEEDED)
 	// The client's permission does not include this, or the method is internal.
 	CodePermissionDenied = Code(wire.Code_PERMISSION_DENIED)
-	// An operator or a back end has revoked the credentials: log in again.
+	// An operator or a backend has revoked the credentials: log in again.
 	CodeRevoked = Code(wire.Code_REVOKED)
 	// The client's credentials name another user than at first, or the client has called logOut: use a new client, or call logIn.
 	CodeLoggedOut = Code(wire.Code_LOGGED_OUT)

@@ -27,7 +27,7 @@ var (
 
 // foreignFlags are flags of other programs that the texts mention.
 var foreignFlags = strings.Fields(
-	"answers build-arg cacert cert connect-to decrypt fail-with-body for from from-file from-literal scan graceful-timeout import interval key max-old-space-size no-build-isolation no-index now port preload python replicas reuse-values rounds set start-period stat system timeout-graceful-shutdown user wait workers",
+	"answers build-arg cacert cert connect-to decrypt fail-with-body for force-confold from from-file from-literal scan global graceful-timeout import interval key max-old-space-size no-build-isolation no-index now port preload python replicas reuse-values rounds set start-period stat system timeout-graceful-shutdown user wait workers",
 )
 
 // notCommands matches texts that follow the program's name and are no command: a log message, a

@@ -1,63 +1,46 @@
 package redis
 
 import (
-	"flag"
-	"os"
+	"fmt"
 	"strings"
 	"testing"
-	"text/template"
 
+	"github.com/baton-cluster/baton/gateway/redis/internal/lua"
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
-var update = flag.Bool("update", false, "write docs/guides/redis/commands.md")
+const commandsPage = "../../docs/reference/redis-commands.md"
 
-// TestPageIsCurrent compares docs/guides/redis/commands.md with what the command table makes of its template.
-func TestPageIsCurrent(t *testing.T) {
-	type row struct{ Name, Differs string }
-	type part struct {
-		Title, Same string
-		Rows        []row
-	}
-	var parts []part
+func TestReferenceHasEachCommand(t *testing.T) {
+	var text strings.Builder
 	for _, s := range table {
-		p, same := part{Title: s.title}, []string(nil)
+		var differences []string
+		names := map[string][]string{} // by difference
 		for _, c := range s.commands {
-			name := "`" + strings.ToUpper(c.name) + "`"
-			switch last := len(p.Rows) - 1; {
-			case c.differs == "":
-				same = append(same, name)
-			case last >= 0 && p.Rows[last].Differs == c.differs:
-				p.Rows[last].Name += ", " + name
-			default:
-				p.Rows = append(p.Rows, row{name, c.differs})
+			if c.differs != "" && names[c.differs] == nil {
+				differences = append(differences, c.differs)
 			}
+			names[c.differs] = append(names[c.differs], strings.ToUpper(c.name))
 		}
-		p.Same = strings.Join(same, ", ")
-		parts = append(parts, p)
-	}
-	var page strings.Builder
-	err := template.Must(template.ParseFiles("testdata/commands.tmpl")).Execute(&page, map[string]any{
-		"Parts":         parts,
-		"Version":       redisVersion,
-		"KeyBytes":      wire.KeyBytesMax,
-		"ValueKiB":      wire.ValueBytesMax >> 10,
-		"CommandMiB":    opsBytesMax >> 20,
-		"Queued":        queuedMax,
-		"Ops":           wire.EntryCommandsMax,
-		"Subscriptions": subscriptionsMax,
-		"Overworked":    errOverworked,
-	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	const file = "../../docs/guides/redis/commands.md"
-	if *update {
-		if err := os.WriteFile(file, []byte(page.String()), 0o644); err != nil {
-			t.Fatal(err)
+		fmt.Fprintf(&text, "\n## %s\n\nAs in Redis: %s.\n\n", s.title, rig.CodeList(names[""]))
+		for _, difference := range differences {
+			fmt.Fprintf(&text, "- %s: %s\n", rig.CodeList(names[difference]), difference)
 		}
 	}
-	if got, err := os.ReadFile(file); err != nil || string(got) != page.String() {
-		t.Errorf("%s is not current (%v): run go test ./gateway/redis -run TestPageIsCurrent -update", file, err)
-	}
+	rig.GeneratedPart(t, commandsPage, "commands", text.String())
+}
+
+func TestReferenceHasTheLimits(t *testing.T) {
+	rig.PageStates(t, commandsPage,
+		"commands of Redis "+redisVersion,
+		fmt.Sprintf("A key or channel has up to %d bytes", wire.KeyBytesMax),
+		fmt.Sprintf("A value has up to %d KiB", wire.ValueBytesMax>>10),
+		fmt.Sprintf("has up to %d MiB and names up to %d keys", opsBytesMax>>20, wire.EntryCommandsMax),
+		fmt.Sprintf("`EVAL` up to %d.", queuedMax),
+		fmt.Sprintf("A transaction has up to %d commands", queuedMax),
+		fmt.Sprintf("up to %d subscriptions", subscriptionsMax),
+		fmt.Sprintf("It has up to %d KiB", lua.SourceBytesMax>>10),
+		fmt.Sprintf("`%v`", errOverworked),
+	)
 }

@@ -1,5 +1,5 @@
 # Each error code is declared here, once. `make generate` writes from this file the enum in internal/wire/code.proto, the
-# properties in Go, TypeScript and Python, the constants of package baton, and the tables in docs/reference/errors.md and
+# properties in Go, TypeScript and Python, the constants of package baton, and the lists in docs/reference/errors.md and
 # docs/protocol.json. A number never changes its meaning, and is never used again.
 #
 #   status  the status in the HTTP API
@@ -87,7 +87,7 @@ sections:
         number: 342
         status: 401
         is: [public, endsSession, refusal]
-        text: "An operator or a back end has revoked the credentials: log in again"
+        text: "An operator or a backend has revoked the credentials: log in again"
       - name: logged_out
         number: 343
         status: 401
@@ -97,7 +97,7 @@ sections:
         number: 341
         status: 403
         is: [public, refusesCredentials, refusal]
-        text: "The client's [permission](../security.md#permissions) does not include this, or the method is internal"
+        text: "The client's [permission](../security/users.md#permissions) does not include this, or the method is internal"
       - name: open_too_late
         number: 9
         status: 500
@@ -128,7 +128,7 @@ sections:
         number: 370
         status: 500
         is: [public, permanent, notInFrames]
-        text: "A handler that writes used `node.Call`, `Push` or `CloseSession`. Use [`tx.Send`](../guides/messages.md), or call from a task"
+        text: "A handler that writes used `node.Call`, `Push` or `CloseSession`. Use [`tx.Send`](../guides/background-work.md#messages), or call from a task"
       - name: upgrade_not_final
         number: 460
         status: 500
@@ -147,7 +147,7 @@ sections:
         number: 355
         status: 500
         is: [public, handlerFailure]
-        text: "The handler exceeded the server's time limit. Move slow work to a [task](../guides/tasks.md)"
+        text: "The handler exceeded the server's time limit. Move slow work to a [task](../guides/background-work.md#tasks)"
       - name: state_too_new
         number: 361
         status: 503
@@ -172,7 +172,7 @@ sections:
         number: 351
         status: 409
         is: [public, refusal]
-        text: "Too many [messages](../guides/messages.md) wait for a receiver. Call again later"
+        text: "Too many [messages](../guides/background-work.md#messages) wait for a receiver. Call again later"
       - name: task_running
         number: 352
         status: 409
@@ -207,7 +207,7 @@ sections:
         number: 442
         status: 500
         is: [public]
-        text: "The task [cannot go on](../guides/failed-work.md), or an operator has discarded it"
+        text: "The task [cannot go on](../guides/background-work.md#failed-work), or an operator has discarded it"
       - name: unknown_method
         number: 80
         status: 404
@@ -222,7 +222,7 @@ sections:
         number: 82
         status: 500
         is: [public, handlerFailure]
-        text: "The handler has failed with an error that is no `AppError`. Only back ends, `internal` callers and the log get its text"
+        text: "The handler has failed with an error that is no `AppError`. Only backends, `internal` callers and the log get its text"
       - name: application_error
         number: 84
         status: 409
@@ -276,17 +276,17 @@ sections:
         number: 421
         status: 413
         is: [public, permanent]
-        text: "One run of a handler has read or changed [as many items as it may](limits.md#limits). Continue in another call, or read in a task"
+        text: "One run of a handler has read or changed [as many items as it may](limits.md#handlers-and-calls). Continue in another call, or read in a task"
       - name: budget_exceeded
         number: 66
         status: 429
         is: [public, retryable, full, noRoom, refusal]
-        text: "All sessions together reached the disk budget, or [the disks are nearly full](../operations/disks.md#when-the-cluster-refuses-writes): close sessions, or see `baton status`"
+        text: "All sessions together reached the disk budget, or [the disks are nearly full](../operations/troubleshooting.md#a-disk-is-full): close sessions, or see `baton status`"
       - name: quota_exceeded
         number: 340
         status: 429
         is: [public, noRoom, refusesCredentials, refusal]
-        text: "The user, the session's opener or the API token is at its [quota](../operations/quotas.md): delete data, or close sessions"
+        text: "The user, the session's opener or the API token is at its [quota](../security/users.md#quotas): delete data, or close sessions"
       - name: too_many
         number: 67
         status: 429
@@ -382,7 +382,7 @@ sections:
         number: 360
         status: 500
         is: [notInFrames]
-        text: "No [jump of log time](../operations/clocks.md) is pending"
+        text: "No [jump of log time](../operations/troubleshooting.md#the-clocks-are-wrong) is pending"
       - name: unknown_job
         number: 180
         status: 500
@@ -490,7 +490,7 @@ sections:
         number: 501
         status: 500
         is: [notInFrames]
-        text: "No such [cell](../operations/scaling.md): see `baton cells`"
+        text: "No such [cell](../operations/cells.md): see `baton cells`"
       - name: predecessor_mismatch
         number: 142
         status: 500
@@ -555,12 +555,12 @@ sections:
         number: 160
         status: 503
         is: [public, retryable, elsewhere, refusal]
-        text: "No node answered, or there is no majority"
+        text: "No node answered, or there is no quorum"
       - name: not_leader
         number: 161
         status: 503
         is: [retryable]
-        text: "The leader is changing, or the [cell](../operations/scaling.md#when-a-cell-is-down) that the message names is down"
+        text: "The leader is changing, or the [cell](../operations/cells.md#when-a-cell-is-down) that the message names is down"
       - name: retry
         number: 162
         status: 503
@@ -574,7 +574,7 @@ sections:
         number: 164
         status: 503
         is: [public, retryable, refusal]
-        text: "The node has [too much work](../operations/overload.md)"
+        text: "The node has [too much work](../operations/troubleshooting.md#calls-are-refused)"
       - name: deadline_exceeded
         number: 165
         status: 504
@@ -687,7 +687,7 @@ sections:
         number: 394
         status: 409
         is: [public, notInFrames]
-        text: "The session has another version than your update requires: read it again. Or the site accepts no [import](login-operations.md#import). Or a revocation holds, but [may have left logins](../operations/revoke-access.md#a-users-logins): repeat it"
+        text: "The session has another version than your update requires: read it again. Or the site accepts no [import](../../sdk/LOGINS.md#import). Or a revocation holds, but [may have left logins](../security/users.md#a-users-logins): repeat it"
       - name: unknown_route
         number: 391
         status: 404

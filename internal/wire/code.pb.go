@@ -60,7 +60,7 @@ const (
 	Code_BAD_KEY                Code = 68
 	Code_UNKNOWN_METHOD         Code = 80  // The server has no handler of this name
 	Code_NOT_READ_ONLY          Code = 81  // The method may write: use Call, not Query. Or the client is a listener, which may only query
-	Code_HANDLER_ERROR          Code = 82  // The handler has failed with an error that is no AppError. Only back ends, internal callers and the log get its text
+	Code_HANDLER_ERROR          Code = 82  // The handler has failed with an error that is no AppError. Only backends, internal callers and the log get its text
 	Code_HANDLER_PANIC          Code = 83  // The handler panicked, and the stack is in the log of the node; or three nodes ended while it ran
 	Code_APPLICATION_ERROR      Code = 84  // The application refused with a code of its own, which begins the message: compare it with baton.AppCode
 	Code_MIGRATION_ACTIVE       Code = 100 // The session is already being moved
@@ -96,7 +96,7 @@ const (
 	Code_WRONG_VERSION          Code = 147 // The builds are too far apart: see upgrading.md
 	Code_NAME_IN_USE            Code = 148 // The name of the node or cell is taken. The message says what to remove
 	Code_NOT_AUTHORISED         Code = 149 // The client's credentials do not allow this, or the certificate; the message says why
-	Code_UNAVAILABLE            Code = 160 // No node answered, or there is no majority
+	Code_UNAVAILABLE            Code = 160 // No node answered, or there is no quorum
 	Code_NOT_LEADER             Code = 161 // The leader is changing, or the cell that the message names is down
 	Code_RETRY                  Code = 162
 	Code_SHUTTING_DOWN          Code = 163 // The node is stopping: use another
@@ -131,7 +131,7 @@ const (
 	Code_NO_AUTHORITY           Code = 331 // No node has ca.key: issue the certificate with baton pki issue
 	Code_QUOTA_EXCEEDED         Code = 340 // The user, the session's opener or the API token is at its quota: delete data, or close sessions
 	Code_PERMISSION_DENIED      Code = 341 // The client's permission does not include this, or the method is internal
-	Code_REVOKED                Code = 342 // An operator or a back end has revoked the credentials: log in again
+	Code_REVOKED                Code = 342 // An operator or a backend has revoked the credentials: log in again
 	Code_LOGGED_OUT             Code = 343 // The client's credentials name another user than at first, or the client has called logOut: use a new client, or call logIn
 	Code_BAD_PAYLOAD            Code = 350 // A payload or a stored value does not fit its declared type, or the SDK has refused a value
 	Code_INBOX_FULL             Code = 351 // Too many messages wait for a receiver. Call again later

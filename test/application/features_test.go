@@ -1,17 +1,16 @@
 package application
 
 import (
-	"bytes"
-	"fmt"
-	"os"
+	"cmp"
 	"reflect"
 	"strings"
 	"testing"
 
 	"github.com/baton-cluster/baton/handlers"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
-const featuresPage = "../../docs/reference/handlers.md"
+const featuresPage = "../../sdk/HANDLERS.md"
 
 // feature is a row of featuresPage. Each language has names of its API, separated by spaces, or none.
 type feature struct{ what, golang, typescript, python string }
@@ -19,14 +18,14 @@ type feature struct{ what, golang, typescript, python string }
 var features = []feature{
 	{"handle a call", "Mux.Handle handlers.Handle", "calls", "@call"},
 	{
-		"handle a call that only back ends and sessions may make",
+		"handle a call that only backends and sessions may make",
 		"Mux.HandleInternal handlers.HandleInternal",
 		"call.internal",
 		"call.internal",
 	},
 	{"handle a query", "Mux.HandleRead handlers.HandleRead", "queries", "@query"},
 	{
-		"give all followers [one reply](../guides/follow.md#share-a-reply-among-all-followers)",
+		"give all followers [one reply](../docs/guides/live-clients.md#follow-a-query)",
 		"handlers.HandleSharedRead",
 		"query.shared",
 		"query.shared",
@@ -37,30 +36,40 @@ var features = []feature{
 		"state tx.state",
 		"SessionType.state tx.state",
 	},
-	{"keep [lists and maps](../guides/collections.md)", "handlers.List handlers.Map", "collections", "baton.List baton.Map"},
+	{"keep [lists and maps](../docs/guides/handlers.md#collections)", "handlers.List handlers.Map", "collections", "baton.List baton.Map"},
 	{"know the session and the user", "Tx.Session Tx.Identity", "tx.session tx.identity", "tx.session tx.identity"},
-	{"read the caller's [claims](../guides/authorization.md#use-roles-and-organizations)", "Tx.Identity", "tx.claims", "tx.claims"},
+	{"read the caller's [claims](../docs/security/users.md#authorize-users)", "Tx.Identity", "tx.claims", "tx.claims"},
 	{"give other systems a key or a fencing token", "Tx.Fence", "tx.fence", "tx.fence"},
-	{"notice a cancellation, and continue a [trace](../guides/tracing.md)", "Tx.Context", "tx.signal tx.traceparent", "tx.traceparent"},
+	{
+		"notice a cancellation, and continue a [trace](../docs/operations/monitoring.md#traces)",
+		"Tx.Context",
+		"tx.signal tx.traceparent",
+		"tx.traceparent",
+	},
 	{"delete the session", "Tx.Destroy", "tx.destroy call.permission", "tx.destroy call.permission"},
 	{"push to all clients", "Tx.Push", "topics tx.push", "tx.push"},
-	{"[push to one member or tab](../guides/members.md#private-pushes)", "Tx.To", "tx.to", "tx.push_to"},
-	{"know the [members](../guides/members.md), and who calls", "Tx.Members Tx.Member", "tx.members tx.member", "tx.members tx.member"},
+	{"[push to one member or tab](../docs/guides/live-clients.md#private-pushes)", "Tx.To", "tx.to", "tx.push_to"},
 	{
-		"set the [TTL](../guides/lifetime.md), and act when a session begins",
+		"know the [members](../docs/guides/live-clients.md#members), and who calls",
+		"Tx.Members Tx.Member",
+		"tx.members tx.member",
+		"tx.members tx.member",
+	},
+	{
+		"set the [TTL](../docs/guides/handlers.md#create-expire-and-close-sessions), and act when a session begins",
 		"Mux.HandleType Tx.ShortenTTL",
 		"ttlSeconds onCreate",
 		"SessionType.ttl @on_create tx.shorten_ttl",
 	},
 	{"act when a member joins or leaves", "Mux.OnJoin Mux.OnLeave", "onJoin onLeave", "@on_join @on_leave"},
 	{
-		"[admit a user](../guides/authorization.md), and let her open a session",
+		"[admit a user](../docs/security/users.md#authorize-users), and let that user open a session",
 		"Mux.HandleType",
 		"authorize authorizeOpen",
 		"@authorize @authorize_open",
 	},
 	{"put a user out", "Tx.Expel", "tx.expel", "tx.expel"},
-	{"give the session a [listing](../guides/listings.md)", "Tx.SetListing", "tx.setListing", "tx.set_listing"},
+	{"give the session a [listing](../docs/guides/handlers.md#list-a-users-sessions)", "Tx.SetListing", "tx.setListing", "tx.set_listing"},
 	{"send a message to another session", "Tx.Send Tx.Sender", "tx.send tx.sender", "tx.send tx.sender"},
 	{"open the receiver of a message", "Tx.Opening", "send.open", "send.open"},
 	{"take back a message that had no effect", "Mux.OnUndeliverable", "onFailure", "@on_failure"},
@@ -86,7 +95,7 @@ var features = []feature{
 	{"read what a task has emitted", "TypedTask.Output", "tx.output task.output", "tx.output t.output"},
 	{"call the session from its task", "TaskCtx.Call TaskCtx.Query", "task.call", "t.call"},
 	{
-		"run the steps of a [workflow](../guides/workflows.md)",
+		"run the steps of a [workflow](../docs/guides/workflows.md)",
 		"handlers.Step handlers.All handlers.Commit",
 		"task.step task.all task.commit",
 		"t.step t.all t.commit",
@@ -107,12 +116,12 @@ var features = []feature{
 	},
 	{"act when an alarm or a task's result ends with your error", "Mux.OnAlarmFailure Tx.TaskResult", "onFailure", "@on_failure"},
 	{"act when the session expires", "Mux.OnExpiry", "onExpiry", "@on_expiry"},
-	{"relay [signals](../guides/signals.md#signals)", "Mux.RelaySignal", "signals", "SessionType.relay"},
+	{"relay [signals](../docs/guides/live-clients.md#signals-and-presence)", "Mux.RelaySignal", "signals", "SessionType.relay"},
 	{"handle signals", "Mux.HandleSignal", "onSignal", ""},
 	{"send signals", "Tx.SendSignal Tx.SendSignalTo Room.SendSignal Room.SendSignalTo", "tx.sendSignal live.sendSignal live.to", ""},
-	{"give [presence](../guides/signals.md#presence) a type; it works without one", "", "presence", ""},
+	{"give [presence](../docs/guides/live-clients.md#signals-and-presence) a type; it works without one", "", "presence", ""},
 	{"keep memory beside the state", "handlers.HandleLiveState Mux.OnEnd", "memory saveMemory tx.memory tx.peekMemory", ""},
-	{"run a [tick](../guides/ticks.md) that writes no log", "", "tick live.call", ""},
+	{"run a [tick](../docs/guides/live-clients.md#memory-and-ticks) that writes no log", "", "tick live.call", ""},
 	{"wrap all handlers in middleware", "Mux.Use", "", ""},
 	{"upgrade the state by versions", "Mux.SetStateVersion", "stateVersion migrate", "SessionType.state_version @migrate"},
 }
@@ -141,9 +150,9 @@ func goAPI() map[string]bool {
 	return api
 }
 
-// TestFeatures checks the column for Go, and the page. sdk/typescript/test/features.test.js and
+// TestReferenceHasEachFeature checks the column for Go, and the page. sdk/typescript/test/features.test.js and
 // sdk/python/tests/test_docs.py check the page's other columns.
-func TestFeatures(t *testing.T) {
+func TestReferenceHasEachFeature(t *testing.T) {
 	api := goAPI()
 	for _, f := range features {
 		for name := range strings.FieldsSeq(f.golang) {
@@ -158,48 +167,11 @@ func TestFeatures(t *testing.T) {
 			t.Errorf("no feature names %s", name)
 		}
 	}
-	want := renderFeatures()
-	if os.Getenv("WRITE_GOLDEN") != "" {
-		if err := os.WriteFile(featuresPage, want, 0o644); err != nil {
-			t.Fatal(err)
-		}
-	}
-	if page, _ := os.ReadFile(featuresPage); !bytes.Equal(page, want) {
-		t.Errorf("%s has other features: write it with WRITE_GOLDEN=1", featuresPage)
-	}
-}
-
-func renderFeatures() []byte {
-	b := bytes.NewBufferString(`# What handlers can do
-
-` + "```ts" + `
-calls: {
-  add(tx, n: number) {
-    tx.state.count += n                          // in Go: tx.Incr("count", n)
-    tx.setAlarm('reset', { afterMs: 60_000 })    // in Python: tx.set_alarm(reset, after=60)
-  },
-},
-` + "```" + `
-
-You write handlers [in Go](../start/go.md), where they run in the nodes, or [in TypeScript](../start/typescript.md) or [Python](../start/python.md), where they run in an app. A dash means that the language lacks the feature.
-
-| a handler can | Go | TypeScript | Python |
-|---|---|---|---|
-`)
+	text := rig.TableHead("a handler can", "Go", "TypeScript", "Python")
 	for _, f := range features {
-		fmt.Fprintf(b, "| %s | %s | %s | %s |\n", f.what, renderNames(f.golang), renderNames(f.typescript), renderNames(f.python))
+		text += rig.TableRow(f.what, renderNames(f.golang), renderNames(f.typescript), renderNames(f.python))
 	}
-	b.WriteString(
-		"\nIn the column for TypeScript, a single word is a field of `defineSession`, and `send.open` is the option `open` of `send`. " +
-			"In the column for Python, `@call` is a decorator of a `SessionType`. A handler in Python is cancelled like any `asyncio` task.\n\n" +
-			"`TestFeatures` in `test/application` writes this page. Tests fail if a name does not exist, or if a new method or field is missing here.\n",
-	)
-	return b.Bytes()
+	rig.GeneratedPart(t, featuresPage, "features", text)
 }
 
-func renderNames(names string) string {
-	if names == "" {
-		return "–"
-	}
-	return "`" + strings.Join(strings.Fields(names), "`, `") + "`"
-}
+func renderNames(names string) string { return cmp.Or(rig.CodeList(strings.Fields(names)), "–") }

@@ -107,15 +107,15 @@ func (s section) Rows() (rows [][]code) {
 
 func (c code) Has(property string) bool { return slices.Contains(c.Is, property) }
 
-// Again returns the code's entry in the column "again" of the reference.
-func (c code) Again() string {
+// Mark returns the word by which the reference says whether a request may be sent again.
+func (c code) Mark() string {
 	switch {
 	case c.Has("retryable"):
-		return "yes"
+		return "retry"
 	case c.Has("retryableOverHTTP"):
-		return "HTTP"
+		return "HTTP retry"
 	case c.Has("permanent"):
-		return "never"
+		return "permanent"
 	}
 	return ""
 }

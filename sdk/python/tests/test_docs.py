@@ -1,4 +1,4 @@
-"""Runs the Python programs of the guides, and holds docs/reference/handlers.md to the package."""
+"""Runs the Python programs of the guides, and holds sdk/HANDLERS.md to the package."""
 
 import inspect
 import json
@@ -86,7 +86,7 @@ def test_table_of_features_has_the_api_and_nothing_else():
     }
     rows = [
         line.split("|")
-        for line in (ROOT / "docs" / "reference" / "handlers.md").read_text(encoding="utf-8").splitlines()
+        for line in (ROOT / "sdk" / "HANDLERS.md").read_text(encoding="utf-8").splitlines()
         if line.startswith("| ")
     ]
     named = {name for row in rows for name in re.findall("`(.+?)`", row[rows[0].index(" Python ")])}

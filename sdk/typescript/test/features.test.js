@@ -1,4 +1,4 @@
-// Holds the column for TypeScript in docs/reference/handlers.md to the SDK's declarations.
+// Holds the column for TypeScript in sdk/HANDLERS.md to the SDK's declarations.
 import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
 import { test } from 'node:test'
@@ -36,7 +36,7 @@ function readAPI() {
 }
 
 function readColumn(title) {
-  const rows = readFileSync(pathOf('../../../docs/reference/handlers.md'), 'utf8')
+  const rows = readFileSync(pathOf('../../HANDLERS.md'), 'utf8')
     .split('\n')
     .filter(line => line.startsWith('| '))
     .map(line => line.split('|'))
