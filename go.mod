@@ -8,7 +8,7 @@ ignore (
 	node_modules
 )
 
-// Keep raft-wal at 0.4.1: see "Installing" in docs/reference/go.md.
+// Keep raft-wal at 0.4.1: see docs/guides/handlers.md#go.
 require (
 	filippo.io/age v1.4.0
 	github.com/HdrHistogram/hdrhistogram-go v1.4.0

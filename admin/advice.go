@@ -130,7 +130,7 @@ func (st *Status) refusalAdvice() []string {
 		"the Redis port has refused " + strings.Join(
 			slices.Compact(names),
 			", ",
-		) + " within the last hour: see docs/guides/redis/commands.md",
+		) + " within the last hour: see docs/reference/redis-commands.md",
 	}
 }
 

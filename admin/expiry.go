@@ -26,7 +26,7 @@ var otherCertificates = map[string]struct {
 	name, remedy string
 	warning      time.Duration
 }{
-	CertificateOfAuthority: {"the authority", "see docs/operations/certificates.md", certWarning},
+	CertificateOfAuthority: {"the authority", "see docs/security/operators.md#certificates", certWarning},
 	CertificateOfWebPort:   {"the web port", "replace the files of --web-cert and --web-key", endWarning},
 	CertificateOfRedisPort: {"the Redis port", "replace the files of --redis-tls-cert and --redis-tls-key", endWarning},
 }
@@ -71,7 +71,7 @@ func (st *Status) expiryAdvice(now time.Time) (out []string) {
 		if end := st.OperatorEnds[name]; end.Sub(now) < endWarning {
 			out = append(
 				out,
-				fmt.Sprintf("the certificate of operator %s ends on %s: see docs/operations/operators.md", name, formatDate(end)),
+				fmt.Sprintf("the certificate of operator %s ends on %s: see docs/security/operators.md", name, formatDate(end)),
 			)
 		}
 	}

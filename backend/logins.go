@@ -16,7 +16,7 @@ import (
 )
 
 // Logins has the operations on the logins of one site, from which a session store for a web framework is built. Package
-// scsstore is such a store, and docs/reference/login-operations.md has the rules. Logins is safe for concurrent use.
+// scsstore is such a store, and sdk/LOGINS.md has the rules. Logins is safe for concurrent use.
 //
 // Its requests are retried like all others, with two exceptions, which keep a site's workers free. A full budget or quota
 // fails a request at once. And once an outage has outlasted a deadline, requests fail at once with [baton.CodeUnavailable],

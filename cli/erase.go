@@ -13,7 +13,7 @@ import (
 	"github.com/baton-cluster/baton/admin"
 )
 
-// eraseRemains lists what no erasure removes. docs/operations/erasure.md explains each.
+// eraseRemains lists what no erasure removes. docs/security/threats.md#erase-a-users-data explains each.
 var eraseRemains = []string{
 	"backups, until they are pruned",
 	"the data directories of nodes that have left the cluster, until you wipe them",

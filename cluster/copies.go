@@ -33,7 +33,7 @@ func (c *Cluster) waitingCopyError(found survey) error {
 	return wire.Errorf(
 		wire.Code_UNAVAILABLE,
 		"the files of %s were copied or moved, and may lack acknowledged writes, so the cluster waits for all voters: "+
-			"start %s, or if that is impossible, see `baton recover` and docs/operations/disks.md#copied-or-moved-data",
+			"start %s, or if that is impossible, see `baton recover` and docs/operations/troubleshooting.md#copied-or-moved-data",
 		strings.Join(copies, " and "),
 		strings.Join(missing, " and "),
 	)

@@ -143,7 +143,7 @@ groups:
         annotations: { summary: "{{ $labels.instance }} turns clients away, as it has too many connections for its limits or its memory: see baton clients --connections, and add nodes." }
       - alert: BatonRefusesRedisCommands # a series begins with its first refusal
         expr: increase(baton_redis_unsupported_total[15m]) > 0 or (baton_redis_unsupported_total > 0 unless baton_redis_unsupported_total offset 15m)
-        annotations: { summary: "The Redis port has refused {{ $labels.name }}, and its client may hide that: see docs/guides/redis/commands.md." }
+        annotations: { summary: "The Redis port has refused {{ $labels.name }}, and its client may hide that: see docs/reference/redis-commands.md." }
       - alert: BatonFilesRunOut # each client of the Redis and web ports is one
         expr: process_open_fds{job=~"baton.*"} / process_max_fds > 0.8
         annotations: { summary: "{{ $labels.instance }} has over 80 % of the open files that it may have. Then it refuses clients, and stops when it cannot open its log: raise LimitNOFILE, or ulimit -n." }

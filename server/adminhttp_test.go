@@ -16,7 +16,7 @@ import (
 	"github.com/baton-cluster/baton/test/rig/testcluster"
 )
 
-// TestDrainWithPlainHTTP does what docs/reference/admin-api.md does with curl, with nothing but net/http.
+// TestDrainWithPlainHTTP does what docs/reference/commands.md#the-admin-api does with curl, with nothing but net/http.
 func TestDrainWithPlainHTTP(t *testing.T) {
 	t.Parallel()
 	c := startCluster(t, testcluster.Options{})

@@ -87,7 +87,7 @@ type Config struct {
 	// or when the client disconnects.
 	Authorize func(ctx context.Context, r AuthRequest) (handlers.Identity, error)
 	// UserRate limits the work that each user causes at this node, in bytes a second. The anonymous browser clients of
-	// one address count as one user. A call counts as its payload and 2 KiB; docs/reference/shares.md has the other
+	// one address count as one user. A call counts as its payload and 2 KiB; worker/admission/DESIGN.md has the other
 	// amounts. Requests beyond the rate are delayed. Users with [baton.PermitInternal] are exempt, and so are
 	// Go clients without an identity.
 	// 0: [UserRateDefault]; negative: no limit.
@@ -105,7 +105,7 @@ type Config struct {
 	// letters, digits and hyphens, forms a new cell in a running cluster once Expect empty nodes have it;
 	// later nodes join that cell. Join may name nodes of any cells; for a new cell it must name the other
 	// founders and a node of the cluster. A node never changes its cell. Empty: the cell that Data was
-	// last used with, or else the first. See docs/operations/scaling.md.
+	// last used with, or else the first. See docs/operations/cells.md.
 	Cell string
 	// NonVoter makes this node own sessions without voting in Raft.
 	NonVoter bool

@@ -16,7 +16,7 @@ import (
 )
 
 // This file translates the operations on one login of a web server, and logins_many.go those on several.
-// docs/reference/login-operations.md describes them.
+// sdk/LOGINS.md describes them.
 
 // Logins runs the operations on logins. Package server/internal/logins documents its methods.
 type Logins interface {

@@ -18,7 +18,7 @@ type command struct {
 	// parse returns the command's task, or an error reply.
 	parse func(c *conn, args [][]byte) (*task, error)
 	// differs describes how the command differs from Redis, for
-	// docs/guides/redis/commands.md.
+	// docs/reference/redis-commands.md.
 	differs string
 }
 

@@ -113,7 +113,7 @@ func (l *refusalLog) add(name string, count uint64) {
 	r.last = l.now()
 	if r.last.Sub(r.loggedAt) >= refusalLogInterval {
 		r.loggedAt = r.last
-		l.log.Warn("the Redis port has refused what Redis would do: see docs/guides/redis/commands.md", "name", name, "count", r.count)
+		l.log.Warn("the Redis port has refused what Redis would do: see docs/reference/redis-commands.md", "name", name, "count", r.count)
 	}
 	l.byName[name] = r
 }

@@ -3,5 +3,5 @@
 // is not a stable API.
 //
 // A WebSocket carries many rpcnet streams as channels; see channels.go. Streams have the same frames as a Go
-// client's. This package only moves bytes, and does not interpret the frames, which docs/reference/protocol.md describes.
+// client's. This package only moves bytes, and does not interpret the frames, which sdk/CLIENT-PROTOCOL.md describes.
 package web

@@ -1,5 +1,5 @@
 // Package loginop has the types in which the HTTP API passes the operations on web servers' logins to package
-// server/internal/logins, which runs them. docs/reference/login-operations.md describes their fields. The package has no rules.
+// server/internal/logins, which runs them. sdk/LOGINS.md describes their fields. The package has no rules.
 package loginop
 
 import "github.com/baton-cluster/baton/internal/wire"

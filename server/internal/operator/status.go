@@ -301,7 +301,7 @@ func addTermFaults(st *admin.Status, reports map[string]nodeReport) {
 		if conflict := reports[n.ID].TermConflict; conflict != "" {
 			st.Healthy = false
 			n.Faults = append(n.Faults, admin.Fault{Code: admin.FaultTwoLeaders, Message: conflict +
-				", so acknowledged writes may be lost: run `baton verify`, and see docs/operations/partitions.md#two-leaders-of-one-term"})
+				", so acknowledged writes may be lost: run `baton verify`, and see docs/operations/troubleshooting.md#two-leaders-of-one-term"})
 		}
 	}
 }

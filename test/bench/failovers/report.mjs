@@ -1,4 +1,4 @@
-// node report.mjs RESULTS [CHART] prints the tables of the README and of performance.md, and draws the chart as SVG.
+// node report.mjs RESULTS [CHART] prints the tables of results, and draws the chart as SVG.
 import { readFileSync, writeFileSync } from 'node:fs'
 
 const STORES = {

@@ -9,7 +9,7 @@ import { LoginStore } from '../../../sdk/typescript/dist/express.js'
 const { REDIS_URL, SENTINELS } = process.env
 const logError = error => console.error(new Date().toISOString(), String(error))
 
-/** As the class in docs/guides/redis/frameworks.md, this stores a loaded session only if it still exists. */
+/** As the class in docs/guides/redis-frameworks.md, this stores a loaded session only if it still exists. */
 class GuideStore extends RedisStore {
   #loaded = new WeakSet()
 

@@ -1,5 +1,5 @@
 // Package wschannel is the client's end of a WebSocket with a single channel, for tests and benchmarks that send frames of
-// their own. docs/reference/protocol.md describes the records.
+// their own. sdk/CLIENT-PROTOCOL.md describes the records.
 package wschannel
 
 import (

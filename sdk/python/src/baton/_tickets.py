@@ -1,4 +1,4 @@
-"""Weaker tickets. See "Narrowed secrets" in docs/reference/protocol.md."""
+"""Weaker tickets. See "Narrowed secrets" in sdk/CLIENT-PROTOCOL.md."""
 
 import base64
 import hashlib

@@ -115,7 +115,7 @@ interface Warm {
 /**
  * A client's logical connection to one session. It keeps a channel open to the node that owns the session, and
  * reconnects when the session moves or that node fails. The session knows each attachment as a "client instance" with a
- * random id; see docs/reference/protocol.md.
+ * random id; see sdk/CLIENT-PROTOCOL.md.
  */
 export abstract class Attachment implements ChannelUser, ConnectionUser {
   state: State = { is: 'away' }

@@ -1,4 +1,4 @@
-// Multiplexes channels, each a stream of frames, over one WebSocket. docs/reference/protocol.md describes the format.
+// Multiplexes channels, each a stream of frames, over one WebSocket. sdk/CLIENT-PROTOCOL.md describes the format.
 import { join, noBytes, readUint32, Splitter, uint32 } from './bytes.js'
 import { type ClientKind, decodeFrame, encodeFrame, type Fields, type Frame } from './frames.js'
 import { Liveness, patienceMsMin } from './liveness.js'
