@@ -23,7 +23,7 @@ var (
 	//
 	// A handler or a task cannot store a value that would come back changed, such as a string that is
 	// not UTF-8, or an integer beyond 2^53 in an interface: that fails with [CodeBadPayload].
-	// docs/guides/handlers.md#go says what JSON does not keep.
+	// Package handlers says what JSON does not keep.
 	JSON Codec = codec.JSON{}
 	// Protobuf is the Codec for pointers to generated Protocol Buffers messages.
 	Protobuf Codec = protobufCodec{}
