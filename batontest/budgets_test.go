@@ -21,8 +21,9 @@ var budgets = map[string]work{
 	// These begin with empty caches, so each reads its header from pebble.
 	"new login":    {logBytes: 1220, allocations: 47.9, rowOperations: 13.6, pebbleReads: 2.2},
 	"login change": {logBytes: 1230, allocations: 42.4, rowOperations: 7.4, pebbleReads: 1.15},
-	"prolonging":   {logBytes: 89, allocations: 35.7, rowOperations: 6.3, pebbleReads: 1.15},
 	"logout":       {logBytes: 144, allocations: 63.9, rowOperations: 19.7, pebbleReads: 2.2},
+	// Like the others, a prolonging reads the site's row, because a closed site refuses it.
+	"prolonging": {logBytes: 89, allocations: 38.5, rowOperations: 7.4, pebbleReads: 1.15},
 	// The login is on disk, and the replica has its summary.
 	"summarized login change": {logBytes: 1230, allocations: 34.8, rowOperations: 6.2, pebbleReads: 0.05},
 }

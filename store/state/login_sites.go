@@ -69,10 +69,17 @@ func (r *Reader) IsSiteClosed(id string) bool {
 	return r.IsFinal(7) && r.Site(name).IsClosed
 }
 
-// IsSiteClosed is that of Reader, but reads no row for the site that has just served.
+// IsSiteClosed is that of Reader, but shares its read of the site's row with NoteSiteServed.
 func (tx *Tx) IsSiteClosed(id string) bool {
 	name, _, _ := api.CutLoginID(id)
-	return name != tx.servedSite && tx.Reader.IsSiteClosed(id)
+	if name == tx.servedSite || !tx.IsFinal(7) {
+		return false
+	}
+	site := tx.Site(name)
+	if site.HasServed && !site.IsClosed {
+		tx.servedSite = name
+	}
+	return site.IsClosed
 }
 
 // UsersOfSite counts this cell's logins of a site that have a user.

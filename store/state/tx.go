@@ -29,7 +29,7 @@ type Tx struct {
 	// more.
 	pushedBytes        int
 	revocationsChanged bool   // a revocation without a session has changed
-	servedSite         string // the last open site for which NoteSiteServed was called, or ""
+	servedSite         string // the last site that was found to be open and to have served, or ""
 
 	hasVoidRows bool // ended handoffs between cells may have left rows to delete
 	buffers     rowBuffers
