@@ -77,7 +77,7 @@ func DecodeKeysUpdate(payload []byte) (*KeysUpdate, error) {
 		return fields <= keyChangesMax
 	})
 	u := &KeysUpdate{}
-	if !isSmall || proto.Unmarshal(payload, u) != nil || len(u.ProtoReflect().GetUnknown()) > 0 {
+	if !isSmall || proto.Unmarshal(payload, u) != nil || len(u.ProtoReflect().GetUnknown()) > 0 || u.User != nil || u.IfUser != nil {
 		return nil, Errorf(Code_BAD_REQUEST, "the input must be a KeysUpdate with fewer than %d changes", keyChangesMax)
 	}
 	return u, nil

@@ -27,9 +27,11 @@ type KeysUpdate struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Clear   bool                   `protobuf:"varint,1,opt,name=clear,proto3" json:"clear,omitempty"` // all keys are deleted before the changes
 	Changes []*Change              `protobuf:"bytes,2,rep,name=changes,proto3" json:"changes,omitempty"`
+	User    *string                `protobuf:"bytes,3,opt,name=user,proto3,oneof" json:"user,omitempty"` // refused since release 0.7
 	// These fields are as in SessionAttributes. One that is not set stays as it is.
 	TtlUs      *uint64 `protobuf:"varint,4,opt,name=ttl_us,json=ttlUs,proto3,oneof" json:"ttl_us,omitempty"`
 	DeadlineUs *uint64 `protobuf:"varint,5,opt,name=deadline_us,json=deadlineUs,proto3,oneof" json:"deadline_us,omitempty"`
+	IfUser     *string `protobuf:"bytes,6,opt,name=if_user,json=ifUser,proto3,oneof" json:"if_user,omitempty"` // refused since release 0.7
 	// The update fails with CONDITION_FAILED unless the session has this KeysContents.version.
 	IfVersion     *string `protobuf:"bytes,7,opt,name=if_version,json=ifVersion,proto3,oneof" json:"if_version,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -75,6 +77,13 @@ func (x *KeysUpdate) GetChanges() []*Change {
 	return nil
 }
 
+func (x *KeysUpdate) GetUser() string {
+	if x != nil && x.User != nil {
+		return *x.User
+	}
+	return ""
+}
+
 func (x *KeysUpdate) GetTtlUs() uint64 {
 	if x != nil && x.TtlUs != nil {
 		return *x.TtlUs
@@ -87,6 +96,13 @@ func (x *KeysUpdate) GetDeadlineUs() uint64 {
 		return *x.DeadlineUs
 	}
 	return 0
+}
+
+func (x *KeysUpdate) GetIfUser() string {
+	if x != nil && x.IfUser != nil {
+		return *x.IfUser
+	}
+	return ""
 }
 
 func (x *KeysUpdate) GetIfVersion() string {
@@ -662,19 +678,24 @@ var File_wire_keys_proto protoreflect.FileDescriptor
 
 const file_wire_keys_proto_rawDesc = "" +
 	"\n" +
-	"\x0fwire/keys.proto\x12\rbaton.wire.v1\x1a\x0ewire/log.proto\x1a\x0fwire/peer.proto\"\xef\x01\n" +
+	"\x0fwire/keys.proto\x12\rbaton.wire.v1\x1a\x0ewire/log.proto\x1a\x0fwire/peer.proto\"\xaf\x02\n" +
 	"\n" +
 	"KeysUpdate\x12\x14\n" +
 	"\x05clear\x18\x01 \x01(\bR\x05clear\x12/\n" +
-	"\achanges\x18\x02 \x03(\v2\x15.baton.wire.v1.ChangeR\achanges\x12\x1a\n" +
-	"\x06ttl_us\x18\x04 \x01(\x04H\x00R\x05ttlUs\x88\x01\x01\x12$\n" +
-	"\vdeadline_us\x18\x05 \x01(\x04H\x01R\n" +
-	"deadlineUs\x88\x01\x01\x12\"\n" +
+	"\achanges\x18\x02 \x03(\v2\x15.baton.wire.v1.ChangeR\achanges\x12\x17\n" +
+	"\x04user\x18\x03 \x01(\tH\x00R\x04user\x88\x01\x01\x12\x1a\n" +
+	"\x06ttl_us\x18\x04 \x01(\x04H\x01R\x05ttlUs\x88\x01\x01\x12$\n" +
+	"\vdeadline_us\x18\x05 \x01(\x04H\x02R\n" +
+	"deadlineUs\x88\x01\x01\x12\x1c\n" +
+	"\aif_user\x18\x06 \x01(\tH\x03R\x06ifUser\x88\x01\x01\x12\"\n" +
 	"\n" +
-	"if_version\x18\a \x01(\tH\x02R\tifVersion\x88\x01\x01B\t\n" +
+	"if_version\x18\a \x01(\tH\x04R\tifVersion\x88\x01\x01B\a\n" +
+	"\x05_userB\t\n" +
 	"\a_ttl_usB\x0e\n" +
-	"\f_deadline_usB\r\n" +
-	"\v_if_versionJ\x04\b\x03\x10\x04J\x04\b\x06\x10\a\"\x95\x01\n" +
+	"\f_deadline_usB\n" +
+	"\n" +
+	"\b_if_userB\r\n" +
+	"\v_if_version\"\x95\x01\n" +
 	"\fKeysContents\x12)\n" +
 	"\x04keys\x18\x01 \x03(\v2\x15.baton.wire.v1.ChangeR\x04keys\x12@\n" +
 	"\n" +
