@@ -38,7 +38,7 @@ type route struct {
 }
 
 func (t *readFlood) steps() []step {
-	steps := []step{{"start three nodes", t.start}, {"store large values", t.fill}}
+	steps := []step{{"start three nodes", t.start}, {"store large values", t.fill}, {"try each route", t.tryRoutes}}
 	for _, r := range t.allRoutes() {
 		if regexp.MustCompile(t.routes).MatchString(r.name) {
 			steps = append(steps, step{r.name, func(ctx context.Context) error { return t.floodEachNode(ctx, r) }})
@@ -67,12 +67,24 @@ func (t *readFlood) start(ctx context.Context) (err error) {
 	})
 }
 
+// tryRoutes shows that the floods will read large values. It runs before them, because a node may reset the streams of a user
+// whose earlier replies are still unread, and the routes do not attach again.
+func (t *readFlood) tryRoutes(ctx context.Context) error {
+	defer func(readers int) { t.readers = readers }(t.readers)
+	t.readers = attachments // so a WebSocket sends one query, and not its share of a flood
+	for _, r := range t.allRoutes() {
+		for node, n := range t.nodes.Nodes {
+			if err := readOnce(ctx, r, node); err != nil {
+				return fmt.Errorf("%s at %s: %w", r.name, n.Name, err)
+			}
+		}
+	}
+	return nil
+}
+
 func (t *readFlood) floodEachNode(ctx context.Context, r route) error {
 	for node, n := range t.nodes.Nodes {
 		served, err := t.floodNode(ctx, r, node)
-		if err == nil {
-			err = readOnce(ctx, r, node)
-		}
 		if err != nil {
 			return fmt.Errorf("at %s: %w", n.Name, err)
 		}
