@@ -51,7 +51,7 @@ func (r restores) propose(ctx context.Context, steps ...*wire.Command) (*wire.Re
 	return lastResult(session, results)
 }
 
-// lastResult returns the result of a session's last step. If that is refused, the error describes the first refusal.
+// lastResult returns the result of a session's last step. If that step was refused, the error describes the first refused step.
 // Otherwise refusals do not matter: the pages of a repeated request come after the end of their restore.
 func lastResult(session string, results []*wire.Result) (*wire.Result, error) {
 	last := results[len(results)-1]

@@ -20,7 +20,7 @@ var (
 	only    = flag.String("ops", "", "a regular expression for the operations")
 )
 
-// An operation is measured at each of its sizes, whose unit its name gives.
+// An operation is measured once for each of its sizes. The operation's name says what a size counts.
 type operation struct {
 	name  string
 	sizes []int

@@ -181,9 +181,9 @@ func callAndAwait(ctx context.Context, session backend.Session, method string, i
 	ctx, cancel := context.WithTimeout(ctx, 15*time.Second)
 	defer cancel()
 	want, err := session.Call(ctx, method, input)
-	for now := (baton.Reply{}); err == nil && string(now.Payload) != string(want.Payload); {
+	for got := (baton.Reply{}); err == nil && string(got.Payload) != string(want.Payload); {
 		time.Sleep(20 * time.Millisecond)
-		now, err = session.Query(ctx, "visits", input)
+		got, err = session.Query(ctx, "visits", input)
 	}
 	return err
 }
