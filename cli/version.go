@@ -16,7 +16,7 @@ import (
 
 const (
 	// sourceVersion is the version of Baton that this source has; see "Releases" in CONTRIBUTING.md.
-	sourceVersion = "0.7.0"
+	sourceVersion = "0.8.0"
 	modulePath    = "github.com/baton-cluster/baton"
 )
 
@@ -29,7 +29,7 @@ func readBuildInfo() *debug.BuildInfo {
 }
 
 // describeVersion returns the version of a program that was built without one. That is the main module's version without
-// its "v", if Go knows it. Otherwise it is Baton's version with "+dev" and, if it is known, the commit: 0.7.0+dev.5f0c2a91.
+// its "v", if Go knows it. Otherwise it is Baton's version with "+dev" and, if it is known, the commit: 0.8.0+dev.5f0c2a91.
 func describeVersion(info *debug.BuildInfo) string {
 	// In a clone of Baton, Go derives a version from the tags that the clone happens to have, such as v0.0.0-….
 	isClone := info.Main.Path == modulePath && info.Main.Sum == ""

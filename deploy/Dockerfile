@@ -1,4 +1,4 @@
-# docker build -t baton:0.7.0 --build-arg VERSION=0.7.0 -f deploy/Dockerfile .
+# docker build -t baton:0.8.0 --build-arg VERSION=0.8.0 -f deploy/Dockerfile .
 # The data directory is /data. Every flag of `baton start` is also a variable: BATON_NAME, BATON_JOIN, …
 # For a program of your own, build its package in place of ./cmd/baton.
 FROM golang:1.27 AS build

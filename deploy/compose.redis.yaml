@@ -17,7 +17,7 @@ services:
   n3: *redis
   agent:
     <<: *redis
-    image: baton:0.7.0
+    image: baton:0.8.0
     pull_policy: never
     depends_on: [n1, n2, n3]
     command: [agent, "--nodes=n1:6379,n2:6379,n3:6379"]

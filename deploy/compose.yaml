@@ -9,7 +9,7 @@
 name: baton
 
 x-image: &image
-  image: baton:0.7.0
+  image: baton:0.8.0
   pull_policy: never
 
 x-node: &node
@@ -34,7 +34,7 @@ services:
   # Creates the CA at the first start, and a certificate for each node at every start.
   certificates:
     <<: *image
-    build: { context: .., dockerfile: deploy/Dockerfile, args: { VERSION: 0.7.0 } }
+    build: { context: .., dockerfile: deploy/Dockerfile, args: { VERSION: 0.8.0 } }
     user: root
     entrypoint: [sh, -ec]
     command:

@@ -32,7 +32,7 @@ spec:
   securityContext: { runAsNonRoot: true, runAsUser: 10001, fsGroup: 10001, seccompProfile: { type: RuntimeDefault } }
   initContainers:
     - name: certificate
-      image: &image baton:0.7.0 # as in the release
+      image: &image baton:0.8.0 # as in the release
       args: [pki, issue, /authority, --name=baton-0, --out=/pki]
       securityContext: &confined { allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: { drop: [ALL] } }
       volumeMounts:
