@@ -1,7 +1,6 @@
 package extras
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -16,13 +15,8 @@ import (
 	"github.com/baton-cluster/baton/lab/demo"
 )
 
-var (
-	// benchOps are the values of --op.
-	benchOps = []string{"put", "get", "mixed", "echo"}
-	// scenarios are the benchmarks in test/bench/scenario. Passing one to --op yields a usage error that
-	// names the right command.
-	scenarios = []string{"pivot", "drain", "failover", "herd"}
-)
+// benchOps are the values of --op.
+var benchOps = []string{"put", "get", "mixed", "echo"}
 
 const benchHelp = `Each client has its own session and one call in flight. The clients share --conns connections.
 They call as fast as responses arrive, or at the rate of --target. The operations:
@@ -50,7 +44,7 @@ func newBenchCmd(con extension.Console) *cobra.Command {
 	f.IntVar(&b.Conns, "conns", 8, "number of connections that the clients share")
 	f.IntVar(&b.ValueBytes, "value-bytes", 64, "size of values")
 	f.DurationVar(&b.Duration, "duration", 10*time.Second, "how long to measure")
-	f.BoolVar(&b.Confirmed, "confirmed", false, "have reads confirmed by a majority of the voters, not answered under the owner's lease")
+	f.BoolVar(&b.Confirmed, "confirmed", false, "have reads confirmed by a quorum, not answered under the owner's lease")
 	f.StringVar(
 		&b.LedgerFile,
 		"ledger",
@@ -59,12 +53,9 @@ func newBenchCmd(con extension.Console) *cobra.Command {
 	)
 	f.IntVar(&b.Rate, "target", 0, "calls per second of all clients together; latency then counts from when a call was due (0: unlimited)")
 	f.Uint64Var(&b.Seed, "seed", 0, "seed of the mix of operations (0: random)")
-	// With a flag that only scenarios have, parsing fails before the command runs. Name the
-	// scenario command then, too.
-	cmd.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return cmp.Or(rejectScenario(b.Op), err) })
 	cmd.RunE = con.Run(func(ctx context.Context, _ []string) error {
 		b.Conns = min(b.Conns, max(b.Clients, 1))
-		if err := cmp.Or(rejectScenario(b.Op), checkBenchOptions(b)); err != nil {
+		if err := checkBenchOptions(b); err != nil {
 			return con.UsageError(err, "baton bench")
 		}
 		cluster, err := findCluster()
@@ -86,14 +77,6 @@ func newBenchCmd(con extension.Console) *cobra.Command {
 		return nil
 	})
 	return cmd
-}
-
-// rejectScenario returns an error that names the right command if op is a scenario benchmark.
-func rejectScenario(op string) error {
-	if !slices.Contains(scenarios, op) {
-		return nil
-	}
-	return fmt.Errorf("--op %[1]s is a scenario benchmark: run `go run ./test/bench/scenario %[1]s` in Baton's repository", op)
 }
 
 // checkBenchOptions reports all invalid flags at once.

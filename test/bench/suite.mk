@@ -53,10 +53,6 @@ bench-streams: ## an echoed message and a task's token beside a call, and the pa
 bench-overload: sdk ## the calls that are served in time at three times the capacity; flags in PEER="-ops http-app -factor 0.7"
 	@$(GO) run ./test/bench/overload $(PEER)
 
-.PHONY: bench-python
-bench-python: build sdk python-package ## processor time of a durable call of a Python handler beside that of a TypeScript one; installs what it needs
-	node test/bench/languages/calls.mjs
-
 .PHONY: bench-peers
 bench-peers: build ## HTTP calls of a TypeScript handler beside Restate's and Rivet's, and workflows beside Restate's, with flags in PEER="-peers rivet -parts speed -turns 1"; installs what it needs
 	test/bench/peers/setup.sh

@@ -50,7 +50,3 @@ test-react: build sdk chromium ## the code of the React guide in Chromium, throu
 test-proxies: build sdk chromium ## pages get 10,000 pushes behind nginx, HAProxy, Caddy and Traefik, while nodes and proxies restart and die; installs what it needs
 	test/web/setup-proxies.sh
 	node test/web/proxies.mjs
-
-.PHONY: bench-lost-node
-bench-lost-node: build sdk chromium ## how long a page stands still when its node's machine vanishes; AGAINST=a built checkout; needs Linux with user namespaces
-	unshare --map-root-user --net --pid --fork --kill-child --mount-proc node test/web/lost-node.mjs . $(AGAINST)
