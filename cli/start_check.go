@@ -2,6 +2,8 @@ package cli
 
 import (
 	"cmp"
+	"crypto/tls"
+	"fmt"
 	"io"
 	"log/slog"
 	"net/url"
@@ -19,13 +21,18 @@ type checkedValue struct {
 	Source string `json:"source"` // "flag", "default", or the name of a variable or of the configuration file
 }
 
-// checkStart validates the flags and the files of the Redis port, and prints each flag as it was understood.
+// checkStart validates the flags and the files of the web and Redis ports, and prints each flag as it was understood.
 func (p *program) checkStart(flags *pflag.FlagSet, s *startFlags) error {
 	if _, _, err := s.validate(p.mux); err != nil {
 		return err
 	}
 	if err := s.redis.configure(&p.console, &server.Config{Log: slog.New(slog.DiscardHandler)}); err != nil {
 		return err
+	}
+	if s.webCert != "" {
+		if _, err := tls.LoadX509KeyPair(s.webCert, s.webKey); err != nil {
+			return usageError{fmt.Errorf("--web-cert and --web-key: %w", err), "baton start"}
+		}
 	}
 	var values []checkedValue
 	flags.VisitAll(func(f *pflag.Flag) {

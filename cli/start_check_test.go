@@ -12,6 +12,7 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
@@ -242,6 +243,15 @@ func TestCheckPrintsNoSecret(t *testing.T) {
 	if entries, _ := os.ReadDir(m["XDG_STATE_HOME"]); strings.Contains(r.stdout, "tea") || len(entries) > 0 {
 		t.Errorf("the check has made %v, and printed:\n%s", entries, r.stdout)
 	}
+}
+
+func TestCheckReadsTheWebCertificate(t *testing.T) {
+	t.Parallel()
+	m := machine{"XDG_STATE_HOME": t.TempDir(), "BATON_INIT": "true", "BATON_WEB": "true"}
+	cert, key := rig.WriteCertificate(t, t.TempDir(), time.Now().Add(time.Hour))
+	_, otherKey := rig.WriteCertificate(t, t.TempDir(), time.Now().Add(time.Hour))
+	m.expect(t, exitOK, "start --check --web-cert "+cert+" --web-key "+key, cert)
+	m.expect(t, exitUsage, "start --check --web-cert "+cert+" --web-key "+otherKey, "does not match")
 }
 
 func TestNodeKeepsWhatItHasStartedWith(t *testing.T) {
