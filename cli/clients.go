@@ -115,7 +115,14 @@ func newClientsDisconnectCmd(con *console) *cobra.Command {
 	}, func(ctx context.Context, a *admin.Client, args []string) (admin.Disconnected, error) {
 		req.Identity = optionalArg(args)
 		req.LifeUS = life.Microseconds()
-		return a.Disconnect(ctx, req)
+		out, err := a.Disconnect(ctx, req)
+		if err != nil {
+			return out, err
+		}
+		if err := checkSelection(req.Identity, out.Clients+out.Logins == 0, "baton clients disconnect"); err != nil {
+			return out, fmt.Errorf("%w; only exactly that name is revoked", err)
+		}
+		return out, nil
 	}, printDisconnected)
 	f := cmd.Flags()
 	f.Var((*nonEmpty)(&req.Session), "session", "only in this session")

@@ -3,6 +3,7 @@ package cli
 import (
 	"context"
 	"errors"
+	"fmt"
 	"strconv"
 	"strings"
 
@@ -26,6 +27,15 @@ type usageError struct {
 }
 
 func (e usageError) Unwrap() error { return e.error }
+
+// checkSelection fails if a user's name has selected nothing and has white space around it, such as the line ending of a list from
+// Windows. The name is not trimmed, because a user can have such a name.
+func checkSelection(user string, isEmpty bool, command string) error {
+	if !isEmpty || strings.TrimSpace(user) == user {
+		return nil
+	}
+	return usageError{fmt.Errorf("nothing belongs to the user %q, whose name begins or ends with white space", user), command}
+}
 
 // toUsageError converts a bad_request error, which means an invalid setting, to a usage error of
 // command. It returns other errors unchanged.

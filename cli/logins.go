@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -38,7 +39,8 @@ func newLoginsListCmd(con *console) *cobra.Command {
 		Example: "  baton logins list shop --user ada",
 		Args:    cobra.ExactArgs(1),
 	}, func(ctx context.Context, a *admin.Client, args []string) ([]admin.LoginInfo, error) {
-		return a.Logins(ctx, args[0], user)
+		list, err := a.Logins(ctx, args[0], user)
+		return list, cmp.Or(err, checkSelection(user, len(list) == 0, "baton logins list"))
 	}, func(con *console, list []admin.LoginInfo) {
 		printList(con, list, printTable, "ID LOGGED-IN LAST-USED", func(l admin.LoginInfo) []string {
 			if l.Used.IsZero() {
@@ -131,7 +133,7 @@ func (e *loginEnding) run(ctx context.Context) error {
 		return err
 	})
 	if err == nil {
-		err = e.checkFormerStore(site)
+		err = cmp.Or(e.checkFormerStore(site), checkSelection(e.selection.User, out.Selected == 0, "baton logins end"))
 	}
 	switch {
 	case err == nil && !e.confirmed:

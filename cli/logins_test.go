@@ -75,6 +75,9 @@ func TestTestsGetANode(t *testing.T) {
 		$0 status
 		$0 token list
 		$0 logins list shop --user ada
+		for command in 'logins list shop --user' 'logins end shop --yes --user' 'clients disconnect' 'session close --yes --identity'; do
+			$0 $command "$(printf 'ada\r')" 2>&1 | grep -q 'with white space'
+		done
 		$0 logins end shop --all
 		$0 logins end shop --user ada --yes 2>&1
 		post load '{"cookie": "a"}'

@@ -140,6 +140,9 @@ func (c userClosing) run(ctx context.Context, con *console, a *admin.Client, tim
 	if err := c.discardDeadLetters(ctx, a, timeout); err != nil {
 		return err
 	}
+	if err := checkSelection(c.identity, len(ids)+sponsored+written == 0, "baton session close"); err != nil {
+		return err
+	}
 	con.print(
 		map[string]int{"closed": len(ids), "kept": sponsored + written},
 		func(w io.Writer) { fmt.Fprintf(w, "closed %d\n", len(ids)) },
