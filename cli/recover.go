@@ -19,7 +19,7 @@ func newRecoverCmd(con *console) *cobra.Command {
 	var yes bool
 	cmd := &cobra.Command{
 		Use:   "recover",
-		Short: "Make a new quorum out of one survivor, when a majority is permanently lost",
+		Short: "Make a new quorum out of one survivor, when the old quorum is permanently lost",
 		Long: "Offline: works on the data directory of a node that is stopped, and makes of it a new cluster of one,\n" +
 			"with an identity and keys of its own. Without --yes it only prints the directory's contents.\n\n" +
 			"Writes that the lost servers acknowledged without this node are lost. Choose the survivor whose\n" +

@@ -22,7 +22,7 @@ func newSessionCallCmd(con *console) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "call ID METHOD [JSON]",
 		Short:   "Call a method of the application, and print its reply",
-		Long:    "Calls a method as a back end does, so the method may be internal.\n" + operatorHelp,
+		Long:    "Calls a method as a backend does, so the method may be internal.\n" + operatorHelp,
 		Example: "  baton session call cart:7 add '{\"sku\":\"tea\"}'\n  baton session call cart:7 items --query",
 		Args: func(cmd *cobra.Command, args []string) error {
 			if len(args) == 3 && !json.Valid([]byte(args[2])) {

@@ -21,7 +21,7 @@ const tuningHelp = `Behaviour of the nodes:
   handler-timeout      the time limit of one run of a handler, or none; at first 10s
   user-rate            the work that one user, or the anonymous clients of one address, may cause at a node in a second,
                        as bytes of calls, or none; at first 2MiB. A client keeps its rate until it attaches again
-  confirmed-reads      on: a majority of the voters confirms every read, for machines that a hypervisor stops without
+  confirmed-reads      on: a quorum confirms every read, for machines that a hypervisor stops without
                        their noticing; at first off
 `
 

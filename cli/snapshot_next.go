@@ -182,7 +182,7 @@ func printRestored(w io.Writer, r restoredJSON) {
 	fmt.Fprintln(
 		w,
 		"\nIf this replaces a cluster that still runs, stop its nodes first. Clients that reach them would go on writing there.\n"+
-			"If you cannot reach its machines, give your back ends new API tokens, which only this cluster knows.",
+			"If you cannot reach its machines, give your backends new API tokens, which only this cluster knows.",
 	)
 	fmt.Fprintln(w, "\nNext steps; replace the words in capitals:")
 	for i, step := range r.Next {

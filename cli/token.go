@@ -17,7 +17,7 @@ import (
 func newTokenCmd(con *console) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "token",
-		Short:   "Credentials of back ends, apps, the dashboard, clients, new nodes and operators",
+		Short:   "Credentials of backends, apps, the dashboard, clients, new nodes and operators",
 		Example: "  baton token create shop --prefix cart: > token\n  baton token list",
 		Args:    cobra.ArbitraryArgs,
 		RunE:    requireSubcommand,

@@ -80,7 +80,7 @@ func newTokenCreateCmd(con *console) *cobra.Command {
 		admin.OpenTokenLife, admin.JoinTokenLife, admin.OperatorLife.Hours()))
 	f.Var((*nonEmpty)(&c.prefix), "prefix", "API tokens: cover only the sessions whose ids begin with this text (default: all)")
 	f.Var((*nonEmpty)(&c.permission), "permission", "backend, open: the most that its holder may do: listen, call, close or internal\n"+
-		"(a back end's default: internal); with listen or call, an open token only joins the session")
+		"(a backend's default: internal); with listen or call, an open token only joins the session")
 	f.Uint64Var(&c.limits.Sessions, "sessions", 0, "backend, app: how many sessions it may have opened at a time (0: no limit)")
 	f.Var((*sizeFlag)(&c.limits.Bytes), "bytes", "backend, app: how much these sessions may hold, such as 10GiB (0: no limit)")
 	f.Var((*sizeFlag)(&c.limits.Rate), "rate", "backend: its work at a node in a second, as for the setting user-rate (0: no limit)")
