@@ -142,6 +142,9 @@ export type ChatSession<S = {}, C = {}, Calls = {}, Queries = {}> = SessionType<
  * colons. A chat's one user is its opener, or without an opener the user in its id. If you pass `authorizeOpen`, the id
  * does not count, so pass `authorize` too for chats without an opener. That user has the permission `close`, which
  * `destroy` needs. The permission `call` allows all changes of the messages.
+ *
+ * Each file is stored once, in the chat's session, for those who may read the chat. Browsers get data URLs, with the
+ * type `application/octet-stream` for a file that could run, such as an SVG.
  */
 export function defineChat<S extends object = {}, C extends Record<string, Collection> = {}, Calls = {}, Queries = {}>(
   respond: Respond<ChatState<NoInfer<S>>>,

@@ -47,8 +47,14 @@ export interface ConnectOptions extends ClientOptions {
    * `openToken`, or under `baton dev` just a user name. Undefined, null and '' mean an anonymous user.
    *
    * The function gets the session's id, or '' for `list` and for `create` with a type. A session handle calls the
-   * function once when it begins to connect, again if a node refuses the token, and again after a pause if the function
-   * fails. If a later token belongs to another user than the first token did, the client logs out.
+   * function once when it begins to connect, and again in these cases:
+   *
+   * - If the function throws, returns no token, or takes over five seconds, the handle is `away`, and tries again after
+   *   a pause. Requests time out with `no_credentials`.
+   * - If the token has expired, the handle calls the function until it gets a valid one.
+   * - If a node refuses the token otherwise, the handle calls the function once more, and then ends.
+   *
+   * If a later token belongs to another user than the first token did, all handles end with `logged_out`.
    */
   credentials?: Credentials
 }

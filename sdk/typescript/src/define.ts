@@ -254,7 +254,8 @@ export interface Data<S, C, Topics, Inputs, Signals, Presence, M> {
    * the object works even if the function fails.
    *
    * The app drops the object when the session ends, moves or has been idle for five seconds, and before a rebuild. It
-   * then calls the object's `Symbol.dispose` or `Symbol.asyncDispose`, if there is one.
+   * then calls the object's `Symbol.dispose` or `Symbol.asyncDispose`, if there is one. Release timers and native
+   * objects there.
    *
    * An app holds objects up to `memoryBytes` of `serve`, by default 512 MiB. Each counts as 64 KiB, plus four times the
    * JSON that has gone into it, but at most four times what the session stores now. At the limit, the app drops the
@@ -337,7 +338,8 @@ export interface LiveCode<S, C, D extends Declared, Signals> {
   onSignal?: { [Name in keyof Signals]?: SignalHandler<Live<D>, Parsed<Signals[Name]>> }
   /**
    * A periodic handler, such as a game loop. While the session has members, `run` is called `hz` times a second. `hz`
-   * is at most 120.
+   * is at most 120. A tick that is a whole period late is left out. If a tick or a signal handler throws, the app logs
+   * the error and keeps the memory.
    */
   tick?: { hz: number; run: (live: Live<D>) => unknown }
   /**

@@ -23,7 +23,10 @@ export interface QueryResult<Data> {
 /**
  * Returns the reply of a query, and renders again whenever that reply changes; see `Session.follow`. `input` is JSON, and is
  * compared by value. `session` is compared by identity, so create it outside the component or with useMemo. Without a session,
- * nothing runs.
+ * nothing runs, so pass undefined while you have none.
+ *
+ * `data` is undefined again when the session, the name or the input changes. When the session or the access ends, the hook
+ * stops until the handle is admitted again.
  */
 export function useQuery<T extends AnyType, Name extends keyof Queries<T> & string>(
   session: Session<T> | undefined,

@@ -176,7 +176,7 @@ export async function readYDoc(context: { readonly session: string; readonly sta
  * like any other. `change` must be synchronous. If it throws, or its update fails the checks that apply to clients'
  * updates, such as `maxBytes`, the promise rejects and the document stays as it was. The edits of one handler may total
  * 2 MiB, or it rejects with `update_too_large`. It may reject with `document_busy` until a compaction has ended. Await
- * the result.
+ * the result. After a failed edit, read `tx.peekMemory().doc` anew.
  */
 export function editYDoc(tx: { readonly memory: YMemory }, change: (doc: Y.Doc) => void): Promise<void> {
   return edit(tx as DocTx, change)

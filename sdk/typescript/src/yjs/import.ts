@@ -31,6 +31,9 @@ const patienceMs = 300_000
  * It rejects with the errors of `Session.call`. Their `appCode` may be `document_full`, `invalid_update`,
  * `missing_updates`, `update_too_slow` or `schema_outdated`, or `document_busy` if the document was too busy with other
  * uploads or a compaction to accept the update for five minutes.
+ *
+ * The update must have Yjs's default format, V1. Show a new document only after the import has resolved. Do not build
+ * the document again for a repeat: it would have other ids, and add its content twice.
  */
 export async function importYDoc<T extends AnyType>(
   session: Session<T>,

@@ -4,6 +4,14 @@ SESSION_ENGINE = "baton.django"
 MIDDLEWARE = ["baton.django.SessionMiddleware", ...]  # in place of Django's own
 BATON_LOGINS = {"SITE": "shop"}
 
+BATON_LOGINS also takes these keys:
+
+- "USER": a function that gets the session, and finds a user who is not that of `django.contrib.auth`.
+- "CLIENT": a `baton.BackEnd`, which chooses the nodes or a timeout.
+- "SERIALIZER": by default SESSION_SERIALIZER applies, which turns {17: 2} into {"17": 2}. "json" raises a TypeError for a
+  value that JSON would change. "pickle" keeps all types. A login is then unpickled only if SECRET_KEY or a fallback has
+  signed it, and is otherwise empty. The SDK of 0.7 also finds it empty, so upgrade all web servers first.
+
 A request that has not changed its login stores nothing, and one that has loaded a login before a logout cannot bring it back.
 """
 

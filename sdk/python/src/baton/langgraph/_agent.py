@@ -126,7 +126,8 @@ class Agent:
     """Runs a compiled graph in the sessions of a type. Call its methods from your handlers: it adds none that a client can call.
 
     It adds the task `turn`, whose outputs are the graph's tokens, messages and events, and pushes an Ended with the topic `ended`.
-    A thread does one thing at a time. Meanwhile the methods that begin another raise the AppError `busy`.
+    A thread does one thing at a time. Meanwhile `start`, `retry`, `edit` and `prune` raise the AppError `busy`.
+    A method's `thread` is "main" by default.
     `start` and `edit` drop an input that the graph has not yet put into its state: call `retry` first to keep it.
     A session type can have one agent.
 
@@ -135,12 +136,19 @@ class Agent:
     show: returns what clients get of a token, a message or an Event, or None to hide it. Its second argument is the node,
         such as "model", or "tools/model" in a subgraph. That is None for an Event, and for a message read from the thread.
         A result without a JSON form fails the run. Events are not stored, so clients discard them after a crash.
-    retry_on: the types of errors that are worth another attempt, beside those of connections, timeouts and HTTP statuses.
+        Return `default_show(item)` for the usual form, or your own JSON.
+    retry_on: the types of errors that are worth another attempt, beside these: an OSError, a transport error of httpx,
+        a NodeTimeoutError, an AppError that is not `permanent`, the HTTP statuses 408, 409, 425, 429 and 5xx, and errors
+        raised `from` any of them.
     serde: the serializer, by default LangGraph's.
     max_bytes: the limit of a thread's state. The default is 14 MiB, because a handler reads at most 16 MiB.
     attempts, timeout: those of the task, by default 5 and 600 seconds.
 
-    Raises TypeError for a graph with a RetryPolicy, a static breakpoint, or a subgraph with checkpointer=True.
+    Raises TypeError for a graph that has one of these:
+
+    - `interrupt_before` or `interrupt_after`, because a later attempt would pass them. Use `interrupt()`.
+    - A node's RetryPolicy, because it would ask answered questions again. Use `retry_on`.
+    - A subgraph with checkpointer=True, because a later attempt would ignore its input. Use the outer graph's state.
     """
 
     def __init__(
@@ -197,7 +205,10 @@ class Agent:
     async def start(
         self, tx: Tx[Any], input: Any, *, thread: str = DEFAULT_THREAD, checkpoint: str | None = None
     ) -> None:
-        """Runs the graph with an input, which withdraws the open questions. With a `checkpoint` it forks the thread there."""
+        """Runs the graph with an input, which withdraws the open questions. With a `checkpoint` it forks the thread there.
+
+        `graph(view).aget_state_history(config)` has the ids of the checkpoints.
+        """
         await _check_checkpoint(tx, thread, checkpoint)
         work = _Work("start", self._pack(tx, input), checkpoint, turn=secrets.token_hex(16))
         self._begin(tx, thread, work)
@@ -244,6 +255,7 @@ class Agent:
         """Applies an update with the state's reducers, and deletes all earlier checkpoints. So what the update removes is gone.
 
         It ends an unfinished run, and withdraws its questions. If it fails, it changes nothing.
+        With RemoveMessage, remove a tool call together with its results, or providers reject the history.
         """
         if not update or not update.keys() <= self._graph.channels.keys():
             raise ValueError("an update needs one or more keys of the graph's state")
