@@ -46,7 +46,7 @@ func TestBackupsToS3(t *testing.T) {
 	t.Run("uploads in parts", func(t *testing.T) { testMultipart(ctx, t, store, target) })
 	t.Run("names what is missing", func(t *testing.T) { testMissing(ctx, t, store, target) })
 
-	c := newCluster(t, "--set", "backup-encrypt-to=none", "--set", "backup-to="+location, "--set", "backup-endpoint="+store.endpoint)
+	c := newCluster(t, "--set", "backup-to="+location, "--set", "backup-endpoint="+store.endpoint)
 	var scraped []string
 	for i, port := range freePorts(t, len(c.Nodes)) {
 		scraped = append(scraped, localcluster.HostPort(port))
@@ -126,13 +126,7 @@ func TestBucketOptions(t *testing.T) {
 	store.proxy.deniesDeletion.Store(true)
 	c := startEncrypting(t)
 	set := []string{
-		"settings",
-		"set",
-		"backup-encrypt-to=none",
-		"backup-to=" + location,
-		"backup-endpoint=" + store.endpoint,
-		"backup-region=us-east-1",
-		"backup-sse=AES256",
+		"settings", "set", "backup-to=" + location, "backup-endpoint=" + store.endpoint, "backup-region=us-east-1", "backup-sse=AES256",
 	}
 	if err := runBaton(nil, set...); err == nil || !strings.Contains(err.Error(), "retain=forever") {
 		t.Fatalf("with a retention: %v", err)

@@ -150,15 +150,7 @@ func needStore(t *testing.T) (*store, *localcluster.Cluster) {
 		t.Skip("needs an S3 server: make test-backup")
 	}
 	store := startStore(t)
-	return store, newCluster(
-		t,
-		"--set",
-		"backup-encrypt-to=none",
-		"--set",
-		"backup-to="+location,
-		"--set",
-		"backup-endpoint="+store.endpoint,
-	)
+	return store, newCluster(t, "--set", "backup-to="+location, "--set", "backup-endpoint="+store.endpoint)
 }
 
 // TestAllDisksAreLost also restores the chain that begins after a restore, and the one that begins after a recovery.
