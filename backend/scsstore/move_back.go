@@ -14,19 +14,42 @@ import (
 // matchedAtOnce is the number of logins in one call of Match.
 const matchedAtOnce = 256
 
-// clockSlack covers small differences between clocks.
-const clockSlack = 2 * time.Second
+var errUnknownScope = errors.New("scsstore: does another site, or any other data, share the former store's prefix or table? " +
+	"If not, set Exclusive. Otherwise set Owns, or else that data would be overwritten or deleted")
 
-var errInUse = errors.New("scsstore: the former store has been in use since the import: if another site shares it, set Owns to say " +
-	"which logins are yours; otherwise stop all web servers, and let Owns return true")
+// Scope says which entries of a former store are your site's. To change that store, set one of the fields.
+type Scope struct {
+	// Exclusive states that nothing else uses the store's prefix or table.
+	Exclusive bool
+	// Owns gets a token as the former store lists it, and its values. It reports whether the login is this site's. The other
+	// logins are left alone, and so are the entries that cannot be decoded.
+	Owns func(token string, values map[string]any) bool
+}
+
+func (s Scope) check() error {
+	if !s.Exclusive && s.Owns == nil {
+		return errUnknownScope
+	}
+	return nil
+}
+
+// list returns the entries of a former store that are in the scope.
+func (s Scope) list(ctx context.Context, former Source) (map[string][]byte, error) {
+	all, err := former.list(ctx)
+	if s.Owns != nil {
+		maps.DeleteFunc(all, func(token string, data []byte) bool {
+			_, values, err := former.Manager.Codec.Decode(data)
+			return err != nil || !s.Owns(token, values)
+		})
+	}
+	return all, err
+}
 
 // MoveBackOptions configures [Store.MoveBack].
 type MoveBackOptions struct {
-	// Apply changes the former store. Without it, MoveBack only counts.
+	// Apply changes the former store, and needs a Scope. Without it, MoveBack only counts.
 	Apply bool
-	// Owns gets a token as the former store lists it, and its values. It reports whether the login is this site's, if another site
-	// shares that store. The others are left alone. Without it, MoveBack refuses a store that has got a login since the import.
-	Owns func(token string, values map[string]any) bool
+	Scope
 }
 
 // MoveBackReport says what [Store.MoveBack] does.
@@ -44,7 +67,10 @@ type MoveBackReport struct {
 //
 // It refuses a site that has not served since its import, and a former store of which no login lives on.
 func (s *Store) MoveBack(ctx context.Context, to Source, o MoveBackOptions) (MoveBackReport, error) {
-	count := &walk{store: s, former: to, owns: o.Owns}
+	if err := o.check(); err != nil && o.Apply {
+		return MoveBackReport{}, err
+	}
+	count := &walk{store: s, former: to, scope: o.Scope}
 	if err := count.run(ctx); err != nil {
 		return MoveBackReport{}, err
 	}
@@ -55,22 +81,25 @@ func (s *Store) MoveBack(ctx context.Context, to Source, o MoveBackOptions) (Mov
 	if !o.Apply {
 		return count.report, nil
 	}
-	apply := &walk{store: s, former: to, owns: o.Owns, deleted: map[string]bool{}, updates: true}
+	apply := &walk{store: s, former: to, scope: o.Scope, deleted: map[string]bool{}, updates: true}
 	if err := apply.run(ctx); err != nil {
 		return MoveBackReport{}, err
 	}
 	// This finds a store that ignores errors, and the logouts at a web server that has not stopped in time.
-	verify := &walk{store: s, former: to, owns: o.Owns, deleted: apply.deleted}
+	verify := &walk{store: s, former: to, scope: o.Scope, deleted: apply.deleted}
 	if err := verify.run(ctx); err != nil {
 		return MoveBackReport{}, err
 	}
 	return apply.report, s.logins.Leave(ctx)
 }
 
-// ClearFormer deletes all logins of a former store, and returns their number. Use it before your site goes back to that store
-// without [Store.MoveBack]. It needs no cluster.
-func ClearFormer(ctx context.Context, former Source) (int, error) {
-	all, err := former.list(ctx)
+// ClearFormer deletes your site's logins from a former store, and returns their number. Use it before your site goes back to that
+// store without [Store.MoveBack]. It needs no cluster, so the logins in Baton stay: end them with `baton logins reset`.
+func ClearFormer(ctx context.Context, former Source, scope Scope) (int, error) {
+	if err := scope.check(); err != nil {
+		return 0, err
+	}
+	all, err := scope.list(ctx, former)
 	if err != nil {
 		return 0, err
 	}
@@ -86,7 +115,7 @@ func ClearFormer(ctx context.Context, former Source) (int, error) {
 type walk struct {
 	store   *Store
 	former  Source
-	owns    func(token string, values map[string]any) bool
+	scope   Scope
 	deleted map[string]bool // by this walk and earlier ones; nil if the walk only counts
 	updates bool
 
@@ -95,15 +124,9 @@ type walk struct {
 }
 
 func (w *walk) run(ctx context.Context) error {
-	all, err := w.former.list(ctx)
+	all, err := w.scope.list(ctx, w.former)
 	if err != nil {
 		return err
-	}
-	if w.owns != nil {
-		maps.DeleteFunc(all, func(token string, data []byte) bool {
-			_, values, err := w.former.Manager.Codec.Decode(data)
-			return err != nil || !w.owns(token, values)
-		})
 	}
 	progress := w.former.progress()
 	for tokens := range slices.Chunk(slices.Collect(maps.Keys(all)), matchedAtOnce) {
@@ -129,9 +152,6 @@ func (w *walk) run(ctx context.Context) error {
 }
 
 func (w *walk) visit(ctx context.Context, token string, formerData []byte, l *backend.MatchedLogin, answered time.Time) error {
-	if l == nil && w.deleted == nil && w.owns == nil && w.beganAfterImport(formerData) {
-		return errInUse
-	}
 	data, err := w.convert(formerData, l)
 	if err != nil && w.updates {
 		onSkip := w.former.OnSkip
@@ -151,13 +171,6 @@ func (w *walk) visit(ctx context.Context, token string, formerData []byte, l *ba
 		return nil
 	}
 	return w.former.commit(ctx, token, data, answered.Add(l.Left))
-}
-
-// beganAfterImport tells that from the deadline of a former login. scs records no later use.
-func (w *walk) beganAfterImport(formerData []byte) bool {
-	deadline, _, err := w.former.Manager.Codec.Decode(formerData)
-	began := deadline.Add(-w.store.manager.Lifetime)
-	return err == nil && began.Sub(w.report.Imported) > clockSlack && time.Until(began) < clockSlack
 }
 
 // convert returns a login in the former store's encoding, or nil if that store must not keep it. It never gives a stored token

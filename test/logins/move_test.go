@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -187,28 +188,35 @@ func testSCSSource(t *testing.T, client *backend.Client) {
 	}
 
 	rig.Must(t, store.EndAll(ctx, "bob"))
+	owns := func(_ string, values map[string]any) bool { return values["user"] != "admin" }
 	stored.isDeaf = true
-	if _, err := store.MoveBack(ctx, source, scsstore.MoveBackOptions{Apply: true}); err == nil {
+	if _, err := store.MoveBack(ctx, source, scsstore.MoveBackOptions{Apply: true, Owns: owns}); err == nil {
 		t.Error("the way back has succeeded, although the former store still has an ended login")
 	}
 	stored.isDeaf = false
 
-	// Another site that shares the former store gets a login, late enough to be told from those before the import.
-	report, err := store.MoveBack(ctx, source, scsstore.MoveBackOptions{})
-	rig.Must(t, err)
-	began := report.Imported.Add(3 * time.Second)
-	time.Sleep(time.Until(began))
-	data, err := former.Codec.Encode(began.Add(manager.Lifetime), map[string]any{"user": "admin"})
+	// Another site shares the former store.
+	data, err := former.Codec.Encode(time.Now().Add(time.Hour), map[string]any{"user": "admin"})
 	rig.Must(t, cmp.Or(err, stored.Commit(tokenOf("admin"), data, time.Now().Add(time.Hour))))
-	if _, err := store.MoveBack(ctx, source, scsstore.MoveBackOptions{Apply: true}); !strings.Contains(fmt.Sprint(err), "in use") {
-		t.Errorf("the way back to a shared store: %v", err)
+	_, moveErr := store.MoveBack(ctx, source, scsstore.MoveBackOptions{Apply: true})
+	_, clearErr := scsstore.ClearFormer(ctx, source, scsstore.Scope{})
+	if strings.Count(fmt.Sprint(moveErr, clearErr), "set Exclusive") != 2 {
+		t.Errorf("without a scope: %v; %v", moveErr, clearErr)
 	}
-	owns := func(_ string, values map[string]any) bool { return values["user"] != "admin" }
-	rig.Must(t, stored.Delete(tokenOf("broken")))
+	expectStored := func(after string, names ...string) {
+		t.Helper()
+		all, _ := stored.All()
+		if len(all) != len(names) || slices.ContainsFunc(names, func(name string) bool { return all[tokenOf(name)] == nil }) {
+			t.Errorf("after %s, the former store has %q", after, slices.Sorted(maps.Keys(all)))
+		}
+	}
 	_, err = store.MoveBack(ctx, source, scsstore.MoveBackOptions{Apply: true, Owns: owns})
 	rig.Must(t, err)
-	all, _ := stored.All()
-	if left, _ := stored.timeLeft(ctx, tokenOf("ada")); len(all) != 2 || left > 2*time.Minute || left <= 0 {
-		t.Errorf("the former store has %d logins, and keeps one for %v that had a minute left", len(all), left)
+	expectStored("the way back", "ada", "admin", "broken")
+	if left, _ := stored.timeLeft(ctx, tokenOf("ada")); left > 2*time.Minute || left <= 0 {
+		t.Errorf("the former store keeps a login for %v that had a minute left", left)
 	}
+	_, err = scsstore.ClearFormer(ctx, source, scsstore.Scope{Owns: owns})
+	rig.Must(t, err)
+	expectStored("ClearFormer", "admin", "broken")
 }

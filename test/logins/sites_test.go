@@ -230,11 +230,12 @@ func (s *scsSite) run(ctx context.Context, w http.ResponseWriter, p *page, step 
 		source := scsstore.Source{Manager: s.SessionManager, TimeLeft: s.Store.(*formerStore).timeLeft, Live: len(step) > 1}
 		p.Imported, err = s.store.Import(ctx, source)
 	case "moveback":
-		report, err := s.store.MoveBack(ctx, scsstore.Source{Manager: s.SessionManager}, scsstore.MoveBackOptions{Apply: len(step) > 1})
+		options := scsstore.MoveBackOptions{Apply: len(step) > 1, Exclusive: true}
+		report, err := s.store.MoveBack(ctx, scsstore.Source{Manager: s.SessionManager}, options)
 		p.Moved = moved{report.Kept, report.Deleted, report.Lost}
 		return err
 	case "clear":
-		_, err = scsstore.ClearFormer(ctx, scsstore.Source{Manager: s.SessionManager})
+		_, err = scsstore.ClearFormer(ctx, scsstore.Source{Manager: s.SessionManager}, scsstore.Scope{Exclusive: true})
 	case "list":
 		logins, err := s.store.List(ctx, step[1])
 		for _, l := range logins {

@@ -107,10 +107,10 @@ def serve(request):
                     imported = import_logins(former_engine, live=bool(live))
             case "moveback", *apply:
                 with override_settings(MIDDLEWARE=[]):
-                    report = move_back(former_engine, apply=bool(apply))
+                    report = move_back(former_engine, apply=bool(apply), exclusive=True)
                     moved = {"kept": report.kept, "deleted": report.deleted, "lost": report.lost}
             case ["clear"]:
-                clear_former(former_engine)
+                clear_former(former_engine, exclusive=True)
             case "list", user:
                 logins = [
                     {"id": id, "device": data.get("device"), "isCurrent": is_current}

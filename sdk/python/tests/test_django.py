@@ -1,7 +1,6 @@
 """What only the store for Django has. test/logins has the rules that all stores share."""
 
 import asyncio
-import time
 import uuid
 from collections import Counter
 
@@ -21,6 +20,7 @@ from baton.django import (
     SessionMiddleware,
     SessionStore,
     SourceError,
+    clear_former,
     end_logins,
     import_logins,
     list_logins,
@@ -257,10 +257,10 @@ def test_a_move_names_odd_logins_and_keeps_expiries(site, monkeypatch):
             import_logins(engine)
         assert import_logins(engine, on_skip=skipped.append) == 2
         assert [str(error).split("'")[3] for error in skipped] == ["typed", "large"]
-        with pytest.raises(SourceError, match="has served no save or logout.*is up to date$"):
+        with pytest.raises(SourceError, match="has served no save or logout.*is up to date: run `baton logins reset"):
             move_back(engine)
         end_logins("bob")
-        assert move_back(engine, apply=True)[-3:] == (1, 3, 0)
+        assert move_back(engine, apply=True, exclusive=True)[-3:] == (1, 3, 0)
     assert list(written) == ["ada"] and 0 < written["ada"] < 120
 
 
@@ -271,16 +271,17 @@ def test_the_way_back_leaves_alone_a_site_that_shares_the_engine(site, monkeypat
     monkeypatch.setattr(Source, "read", lambda *_: sessions)
     monkeypatch.setattr(Source, "delete", lambda _, keys: [sessions.pop(key) for key in keys])
     monkeypatch.setattr(Source, "write", lambda _, key, data, row, left: written.append(data["user"]))
-    with override_settings(BATON_LOGINS=site | {"SERIALIZER": "json"}, SESSION_COOKIE_AGE=3600):
+    with override_settings(BATON_LOGINS=site | {"SERIALIZER": "json"}):
         import_logins(engine)
         end_logins("bob")
-        now = time.time
-        monkeypatch.setattr(time, "time", lambda: now() + 10)
         assert move_back(engine).kept == 2
-        for name in ("admin", "new"):
-            sessions[name.ljust(32, "0")] = FormerSession({"user": "admin"}, 3600)
-            with pytest.raises(SourceError, match="has been in use since the import"):
-                move_back(engine, apply=True)
+        sessions["new".ljust(32, "0")] = FormerSession({"user": "admin"}, 3600)
+        with pytest.raises(SourceError, match="does another site share"):
+            move_back(engine, apply=True)
         move_back(engine, apply=True, owns=lambda _, data: data["user"] != "admin")
     assert written == ["ada"]
     assert [session.data["user"] for session in sessions.values()] == ["ada", "admin", "admin"]
+    with pytest.raises(SourceError, match="does another site share"):
+        clear_former(engine)
+    assert clear_former(engine, owns=lambda _, data: data["user"] != "admin") == 1
+    assert [session.data["user"] for session in sessions.values()] == ["admin", "admin"]

@@ -61,8 +61,9 @@ const steps = {
   },
   cart: (req, count) => (req.session.cart = { 17: Number(count), others: [1, '1', true, null] }),
   import: async (req, live) => (req.imported = await store.import(formerStore, { live: Boolean(live) })),
-  moveback: async (req, apply) => (req.moved = await store.moveBack(formerStore, { apply: Boolean(apply) })),
-  clear: () => clearFormer(formerStore),
+  moveback: async (req, apply) =>
+    (req.moved = await store.moveBack(formerStore, { apply: Boolean(apply), exclusive: true })),
+  clear: () => clearFormer(formerStore, { exclusive: true }),
   list: async (req, user) =>
     (req.logins = (await store.list(user, req)).map(l => ({ ...l, device: l.session.device }))),
   end: (_, user, id) => store.end(user, id),

@@ -5,7 +5,7 @@ import { after, test } from 'node:test'
 import { promisify } from 'node:util'
 import express from 'express'
 import { backEnd } from '../dist/backend.js'
-import { LoginEndedError, LoginStore } from '../dist/express.js'
+import { clearFormer, LoginEndedError, LoginStore } from '../dist/express.js'
 import { startDev } from './start-dev.js'
 
 const dev = await startDev(['--port', '0'])
@@ -194,12 +194,13 @@ test('the way back keeps the expiry, and notices a wrong store and an ignored de
     destroy: (_, done) => done(),
   }
   await store.import(source)
-  await assert.rejects(store.moveBack(source), /has served no save or logout.*is up to date$/)
+  await assert.rejects(store.moveBack(source), /has served no save or logout.*is up to date: run `baton logins reset/)
+  const options = { apply: true, exclusive: true }
   await store.endAll('bob')
   const wrong = { ...source, all: done => done(null, { [idOf('eve')]: newSession('eve') }) }
-  await assert.rejects(store.moveBack(wrong, { apply: true }), /no login of the former store lives on/)
-  await assert.rejects(store.moveBack(source, { apply: true }), /still has a login that was deleted/)
-  await store.moveBack({ ...source, destroy: (id, done) => done(null, delete sessions[id]) }, { apply: true })
+  await assert.rejects(store.moveBack(wrong, options), /no login of the former store lives on/)
+  await assert.rejects(store.moveBack(source, options), /still has a login that was deleted/)
+  await store.moveBack({ ...source, destroy: (id, done) => done(null, delete sessions[id]) }, options)
   assert.deepEqual(Object.keys(sessions), [idOf('ada')])
   assert.ok(sessions[idOf('ada')].cookie.expires - Date.now() < 120_000)
 })
@@ -215,17 +216,13 @@ test('the way back leaves alone a site that shares the former store', async t =>
   }
   await store.import(source)
   await store.endAll('bob')
-  const now = Date.now
-  t.mock.method(Date, 'now', () => now() + 10_000)
   assert.equal((await store.moveBack(source)).kept, 2)
-  const cookie = { originalMaxAge: 3_600_000, expires: new Date(Date.now() + 3_600_000) }
-  for (const name of ['admin:eve', 'admin:new']) {
-    const used = { ...sessions, [idOf(name)]: { cookie, user: 'eve', count: 42 } }
-    const shared = { ...source, all: done => done(null, used) }
-    await assert.rejects(store.moveBack(shared, { apply: true }), /has been in use since the import/)
-  }
+  await assert.rejects(store.moveBack(source, { apply: true }), /does another site share/)
+  await assert.rejects(clearFormer(source), /does another site share/)
+  const { cookie } = newSession('eve')
+  const owns = id => !id.startsWith('admin:')
   sessions[idOf('admin:eve')] = sessions[idOf('admin:new')] = { cookie, user: 'eve', count: 42 }
-  await store.moveBack(source, { apply: true, owns: id => !id.startsWith('admin:') })
+  await store.moveBack(source, { apply: true, owns })
   assert.deepEqual(
     Object.values(sessions).map(({ user, count }) => [user, count]),
     [
@@ -234,6 +231,27 @@ test('the way back leaves alone a site that shares the former store', async t =>
       ['eve', 42],
     ],
   )
+  assert.equal(await clearFormer(source, { owns }), 1)
+  assert.deepEqual(Object.keys(sessions), [idOf('admin:eve'), idOf('admin:new')])
+})
+
+test("the way back leaves alone the other data under the former store's prefix", async t => {
+  const { store } = await startSite(t)
+  const texts = { settings: '{"theme":"dark"}', token: 'no JSON', visits: '17' }
+  for (const name of ['ada', 'bob']) texts[idOf(name)] = JSON.stringify(newSession(name))
+  const get = async id => JSON.parse(texts[id])
+  const source = {
+    all: done => get('token').catch(done),
+    ids: done => done(null, Object.keys(texts)),
+    get: (id, done) => get(id).then(session => done(null, session), done),
+    set: (id, session, done) => done(null, (texts[id] = JSON.stringify(session))),
+    destroy: (id, done) => done(null, delete texts[id]),
+  }
+  await store.import(source, { onSkip() {} })
+  await store.endAll('bob')
+  assert.equal((await store.moveBack(source, { apply: true, exclusive: true })).deleted, 1)
+  assert.equal(await clearFormer(source, { exclusive: true }), 1)
+  assert.deepEqual(Object.keys(texts), ['settings', 'token', 'visits'])
 })
 
 test("an import does not replace the former store's ttl by the default", async t => {

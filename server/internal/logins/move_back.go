@@ -69,7 +69,8 @@ func checkMayMoveBack(name string, site siteState) error {
 	case !site.hasServed:
 		return wire.Errorf(
 			wire.Code_CONDITION_FAILED,
-			"site %s has served no save or logout here. If its name and the cluster are right, its former store is up to date",
+			"site %s has served no save or logout here. If its name and the cluster are right, its former store is up to date: "+
+				"run `baton logins reset %[1]s --yes`, or else a later deploy could undo that store's logouts",
 			name,
 		)
 	}

@@ -3,11 +3,10 @@ import type { SessionData } from 'express-session'
 import type { Logins, MatchedLogin } from '../backend.js'
 import { decode, toJSON } from './contents.js'
 import { findUser } from './import.js'
-import { defaultTTLSeconds, type LoginStoreOptions } from './options.js'
+import type { LoginStoreOptions } from './options.js'
 import {
   destroySession,
   type Entry,
-  findTimeLeft,
   listGroups,
   type MoveOptions,
   printProgress,
@@ -15,14 +14,17 @@ import {
   type Source,
 } from './source.js'
 
-export interface MoveBackOptions extends MoveOptions {
-  /** Changes the former store. Without it, `moveBack` only counts. */
-  apply?: boolean
-  /**
-   * Returns whether a session is this site's, if another site shares the former store. The others are left alone. Without it,
-   * `moveBack` refuses a former store that has been in use since the import.
-   */
+/** Says which sessions of a former store are your site's. To change that store, pass one of the two. */
+export interface Scope {
+  /** States that no other site uses the store's prefix or table. */
+  exclusive?: boolean
+  /** Returns whether a session is this site's. The others are left alone. */
   owns?(id: string, session: SessionData): boolean
+}
+
+export interface MoveBackOptions extends MoveOptions, Scope {
+  /** Changes the former store, and needs `exclusive` or `owns`. Without it, `moveBack` only counts. */
+  apply?: boolean
 }
 
 export interface MoveBackReport {
@@ -36,29 +38,26 @@ export interface MoveBackReport {
   lost: number
 }
 
-type Visit = (entry: Entry, login: MatchedLogin | undefined, imported: Date) => unknown
-
-/** Covers expiries in whole seconds, and small differences between clocks. */
-const slackMs = 2000
+type Visit = (id: string, login: MatchedLogin | undefined) => unknown
 
 export async function moveBack(
   source: Source,
   logins: Logins,
   options: LoginStoreOptions,
-  { apply, owns, progress = printProgress() }: MoveBackOptions,
+  { apply, progress = printProgress(), ...scope }: MoveBackOptions,
 ): Promise<MoveBackReport> {
+  if (apply) checkScope(scope)
   /** A stored cookie never gets another user, because the former store may have had a logout since the import. */
   const livesOn = ([, session]: Entry, login?: MatchedLogin) => login && login.user === findUser(options, session)
 
   /** Calls `visit` for each session of the former store, with its login if that is to be kept. */
-  async function walk(visit: Visit): Promise<MoveBackReport> {
+  async function walk(visit?: Visit): Promise<MoveBackReport> {
     const report = { cluster: '', site: options.site, imported: new Date(0), kept: 0, deleted: 0, lost: 0 }
     let keptUsers = 0
-    for await (const listed of listGroups(source)) {
-      const group = listed.filter(([id, session]) => !owns || (!(session instanceof Error) && owns(id, session)))
+    for await (const group of listOwn(source, scope)) {
       const { cluster, imported, users, logins: matched } = await logins.match(group.map(([id]) => id))
       const kept = group.map((entry, index) => (livesOn(entry, matched[index]) ? matched[index] : undefined))
-      await Promise.all(group.map(async (entry, index) => visit(entry, kept[index], imported)))
+      await Promise.all(group.map(async ([id], index) => visit?.(id, kept[index])))
       for (const login of kept) report[login ? 'kept' : 'deleted']++
       keptUsers += kept.filter(login => login?.user).length
       Object.assign(report, { cluster, imported, lost: Math.max(users - keptUsers, 0) })
@@ -67,13 +66,7 @@ export async function moveBack(
     return report
   }
 
-  const counted = await walk(async (entry, login, imported) => {
-    if (!owns && (await isUsedSince(imported, source, options, entry, login)))
-      throw new Error(
-        'the former store has been in use since the import: if another site shares it, pass owns to say which sessions are ' +
-          'yours; otherwise stop all web servers, and pass owns: () => true',
-      )
-  })
+  const counted = await walk()
   if (counted.kept === 0)
     throw new Error(
       "no login of the former store lives on in Baton: check the site, the cluster, and the store's address and prefix. " +
@@ -82,13 +75,13 @@ export async function moveBack(
   if (!apply) return counted
 
   const deleted = new Set<string>()
-  const report = await walk(([id], login) => {
+  const report = await walk((id, login) => {
     if (login) return setSession(source, id, decode(toJSON(login)), login.leftMs)
     deleted.add(id)
     return destroySession(source, id)
   })
   // This finds a store that ignores errors, and the logouts at a web server that has not stopped in time.
-  await walk(([id], login) => {
+  await walk((id, login) => {
     if (deleted.has(id))
       throw new Error('the former store still has a login that was deleted: stop all web servers, and repeat the call')
     return login ?? destroySession(source, id)
@@ -98,30 +91,29 @@ export async function moveBack(
 }
 
 /**
- * Deletes all sessions of a former store, and returns their number. Use it before your site goes back to that store without
- * `moveBack`. It needs no cluster.
+ * Deletes your site's sessions from a former store, and returns their number. Use it before your site goes back to that store
+ * without `moveBack`. It needs no cluster, so the logins in Baton stay: end them with `baton logins reset`.
  */
-export async function clearFormer(source: Source): Promise<number> {
+export async function clearFormer(source: Source, scope: Scope = {}): Promise<number> {
+  checkScope(scope)
   let count = 0
-  for await (const group of listGroups(source))
+  for await (const group of listOwn(source, scope))
     count += (await Promise.all(group.map(([id]) => destroySession(source, id)))).length
   return count
 }
 
-/**
- * Tells from its expiry whether a session was saved or touched after a time. An earlier `moveBack` does not count, because it
- * has left the expiry of Baton's login.
- */
-async function isUsedSince(
-  time: Date,
-  source: Source,
-  { ttlSeconds = defaultTTLSeconds }: LoginStoreOptions,
-  [id, session]: Entry,
-  login?: MatchedLogin,
-): Promise<boolean> {
-  if (!session || session instanceof Error) return false
-  const leftMs = (await findTimeLeft(source, id, session)) ?? 0
-  const ttlMs = session.cookie?.originalMaxAge ?? 1000 * (typeof source.ttl === 'number' ? source.ttl : ttlSeconds)
-  const idleMs = ttlMs - leftMs
-  return leftMs > (login?.leftMs ?? 0) + slackMs && idleMs > -slackMs && idleMs < Date.now() - time.getTime() - slackMs
+function checkScope({ exclusive, owns }: Scope): void {
+  if (exclusive !== true && !owns)
+    throw new TypeError(
+      "does another site share the former store's prefix or table? If not, pass exclusive: true. Otherwise pass owns, " +
+        'or else its sessions would be overwritten or deleted',
+    )
+}
+
+/** Omits the other data under the store's prefix. express-session takes nothing without a cookie for a session. */
+async function* listOwn(source: Source, { owns }: Scope): AsyncIterable<Entry[]> {
+  for await (const group of listGroups(source))
+    yield group.filter(
+      ([id, session]) => !(session instanceof Error) && session?.cookie && (!owns || owns(id, session)),
+    )
 }

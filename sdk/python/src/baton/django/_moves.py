@@ -19,8 +19,6 @@ from ._sources import FormerSession, Source, SourceError, UnreadableRowError
 _PROGRESS_INTERVAL = 5
 # How much of a key an error may show: enough to find its session, and far too little to use it.
 _SHOWN_CHARS_MAX = 6
-# Covers expiries in whole seconds, and small differences between clocks.
-_SLACK_SECONDS = 2
 
 Progress = Callable[[int], object]
 OnSkip = Callable[[SourceError], object]
@@ -102,6 +100,7 @@ def move_back(
     engine: str,
     *,
     apply: bool = False,
+    exclusive: bool = False,
     owns: Owns | None = None,
     on_skip: OnSkip | None = None,
     progress: Progress | None = None,
@@ -113,12 +112,15 @@ def move_back(
 
     It raises SourceError for a site that has not served since its import, and for an engine of which no login lives on.
 
-    apply: changes the former engine. Without it, move_back only counts.
-    owns: gets the key and the data of a session, and returns whether it is this site's, if another site shares the engine. The
-        others are left alone. Without it, move_back refuses an engine that has been in use since the import.
+    apply: changes the former engine, and needs `exclusive` or `owns`. Without it, move_back only counts.
+    exclusive: states that no other site uses the engine's table, or its cache and prefix.
+    owns: gets the key and the data of a session, and returns whether it is this site's. The others are left alone, and so are
+        those that cannot be read.
     on_skip: gets a SourceError for each login that is deleted because it cannot be copied. By default, that is printed.
     progress: is as in import_logins.
     """
+    if apply:
+        _check_scope(exclusive, owns)
     source, progress = Source(engine), progress or _print_progress()
     try:
         report = _walk(source, owns, progress)
@@ -139,16 +141,33 @@ def move_back(
     return report
 
 
-def clear_former(engine: str) -> int:
-    """Deletes all sessions of a former SESSION_ENGINE, and returns their number.
+def clear_former(engine: str, *, exclusive: bool = False, owns: Owns | None = None) -> int:
+    """Deletes your site's sessions from a former SESSION_ENGINE, and returns their number.
 
-    Use it before your site goes back to that engine without move_back. It needs no cluster, and spares the rest of a cache.
+    Use it before your site goes back to that engine without move_back. It needs `exclusive` or `owns`, as that does, and spares
+    the rest of a cache. It needs no cluster, so the logins in Baton stay: end them with `baton logins reset`.
     """
+    _check_scope(exclusive, owns)
     source, count = Source(engine), 0
     for keys in source.list_keys():
+        if owns:
+            keys = _select_own(keys, source.read(keys), owns)
         source.delete(keys)
         count += len(keys)
     return count
+
+
+def _check_scope(exclusive: bool, owns: Owns | None) -> None:
+    if not (exclusive or owns):
+        raise SourceError(
+            "does another site share the former engine's table, or its cache and prefix? If not, pass exclusive=True."
+            " Otherwise pass owns, or else its sessions would be overwritten or deleted"
+        )
+
+
+def _select_own(keys: list[str], sessions: dict[str, FormerSession], owns: Owns) -> list[str]:
+    """Includes the sessions that have expired, which no site uses."""
+    return [k for k in keys if k not in sessions or (isinstance(d := sessions[k].data, dict) and owns(k, d))]
 
 
 def _walk(
@@ -187,14 +206,9 @@ def _walk(
             )
         sessions = source.read(keys)
         if owns:
-            keys = [k for k in keys if k not in sessions or (isinstance(d := sessions[k].data, dict) and owns(k, d))]
+            keys = _select_own(keys, sessions, owns)
         matches, ended = options.logins.match(keys), []
         for key, login in zip(keys, matches.logins):
-            if deleted is None and not owns and _is_used_since(matches.imported, sessions.get(key), login):
-                raise SourceError(
-                    "the former engine has been in use since the import: if another site shares it, pass owns to say which"
-                    " sessions are yours; otherwise stop all web servers, and pass owns=lambda *_: True"
-                )
             if login and keep(key, sessions.get(key), login):
                 kept += 1
                 kept_users += login.user != ""
@@ -210,22 +224,6 @@ def _walk(
     return MoveBackReport(
         matches.cluster, options.site, matches.imported, kept, count - kept, max(matches.users - kept_users, 0)
     )
-
-
-def _is_used_since(moment: datetime, session: FormerSession | None, login: MatchedLogin | None) -> bool:
-    """Tells from its expiry whether a session was saved after a moment.
-
-    An earlier move_back does not count, because it has left the expiry of Baton's login.
-    """
-    if session is None or isinstance(session.data, Exception):
-        return False
-    if session.seconds_left <= (login.left if login else 0) + _SLACK_SECONDS:
-        return False
-    try:
-        idle: float = ttl_options(SessionBase(), session.data).get("ttl", 0) - session.seconds_left
-    except (TypeError, ValueError):  # an odd expiry, which the import has skipped
-        return False
-    return -_SLACK_SECONDS < idle < time.time() - moment.timestamp() - _SLACK_SECONDS
 
 
 def _find_user(session: FormerSession) -> str | None:
