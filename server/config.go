@@ -334,7 +334,7 @@ func (c *Config) setDefaults() {
 	if c.AdvertiseHost == "" {
 		c.AdvertiseHost, _, _ = net.SplitHostPort(c.MgmtAddr)
 		if listensOnAll(c.MgmtAddr) {
-			c.AdvertiseHost = cmp.Or(ownhost.Choose(ownhost.Hints{Join: c.Join}), ownhost.Loopback)
+			c.AdvertiseHost = cmp.Or(ownhost.Choose(ownhost.Hints{Join: c.Join}).Host, ownhost.Loopback)
 		}
 	}
 	if c.Version == "" {

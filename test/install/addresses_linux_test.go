@@ -128,3 +128,27 @@ func TestAllMachinesReturnAtNewAddressesIfTheyJoinAName(t *testing.T) {
 	s.cutPower([3]int{22, 23, 21})
 	s.readdress([3]int{31, 32, 33})
 }
+
+func TestSingleMachineReturnsFromItsBridge(t *testing.T) {
+	enterSandbox(t)
+	m := newMachine(t, 1)
+	shell(t, "ip -n m1 link add docker0 up type bridge; ip -n m1 addr add 172.17.0.1/16 dev docker0")
+	awaitHost := func(want string) {
+		t.Helper()
+		await(t, func() error {
+			if got := m.awaitVoters(1).Nodes[0].Endpoint.MgmtHost; got != want {
+				return fmt.Errorf("the node announces %s, want %s", got, want)
+			}
+			return nil
+		})
+	}
+	m.loseAddress()
+	m.start("baton start --init")
+	awaitHost("172.17.0.1")
+	shell(t, "ip -n m1 addr add "+m.ip+"/24 dev eth0; ip -n m1 route add default dev eth0")
+	awaitHost(m.ip)
+	m.loseAddress()
+	awaitHost("172.17.0.1")
+	shell(t, "ip -n m1 addr add "+m.ip+"/24 dev eth0")
+	awaitHost(m.ip)
+}

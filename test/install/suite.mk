@@ -21,5 +21,5 @@ test-helm: release-native ## the chart in a real Kubernetes under load: install,
 .PHONY: test-addresses
 test-addresses: build ## three machines return by themselves from a power cut, and at new addresses; needs Linux with user namespaces, and ip
 	mkdir -p bin/dist && cd bin/dist && tar -cf baton_dev_linux_$$($(GO) env GOARCH).tar.gz -C .. baton && sha256sum baton_* >checksums.txt
-	set -e; for test in TestAnyTwoMachinesReturn TestAllMachinesReturn; do BATON_DIST=$(CURDIR)/bin/dist $(GOTEST) -count=1 -v -run $$test \
+	set -e; for test in TestAnyTwoMachinesReturn TestAllMachinesReturn TestSingleMachineReturns; do BATON_DIST=$(CURDIR)/bin/dist $(GOTEST) -count=1 -v -run $$test \
 	  -exec 'unshare --map-root-user --net --uts --mount --pid --fork --kill-child --mount-proc' ./test/install; done

@@ -23,6 +23,15 @@ type Hints struct {
 	Former string
 	// Join has addresses of other nodes.
 	Join []string
+	// IsAlone says that no other node knows this one, so nothing depends on its former address.
+	IsAlone bool
+}
+
+// Choice is the host that a machine should announce. Host is empty if the node must wait for its network.
+type Choice struct {
+	Host string
+	// IsGuess says that no hint and no route has led to Host. It may be a bridge that only this machine can reach.
+	IsGuess bool
 }
 
 // address is one address of an interface, with its network.
@@ -38,8 +47,8 @@ type machine struct {
 	sourceFor func(addr string) netip.Addr
 }
 
-// Choose returns the host that this machine should announce. It returns "" if the node must wait for its network.
-func Choose(h Hints) string {
+// Choose looks at this machine's addresses and routes.
+func Choose(h Hints) Choice {
 	ctx, cancel := context.WithTimeout(context.Background(), lookupTimeout)
 	defer cancel()
 	return h.choose(machine{listAddresses(), func(addr string) netip.Addr { return sourceFor(ctx, addr) }})
@@ -51,8 +60,8 @@ func IsOwn(host string) bool {
 }
 
 // choose prefers the former address, and then its network. Next is the address from which the machine reaches the nodes in
-// Join, that of the default route, and any other. Loopback is chosen only for a node that has known no other machine.
-func (h Hints) choose(m machine) string {
+// Join, that of the default route, and any other. A node without Join does not guess while its former network is missing.
+func (h Hints) choose(m machine) Choice {
 	network, _ := netip.ParsePrefix(h.Network)
 	own := slices.DeleteFunc(m.addresses, func(a address) bool {
 		if h.Network != "" {
@@ -68,24 +77,30 @@ func (h Hints) choose(m machine) string {
 	isLocalCluster := h.Network == "" && slices.ContainsFunc(routed, netip.Addr.IsLoopback) &&
 		!slices.ContainsFunc(routed, netip.Addr.IsGlobalUnicast) && !former.IsGlobalUnicast()
 	if isLocalCluster {
-		return routed[slices.IndexFunc(routed, netip.Addr.IsLoopback)].String()
+		return Choice{Host: routed[slices.IndexFunc(routed, netip.Addr.IsLoopback)].String()}
 	}
 	defaultRoute := m.sourceFor("192.0.2.1:9") // this address is reserved for documentation
+	// A node with Join serves only at an address that works.
+	isGuided := h.Network != "" || len(h.Join) > 0
 	for _, isPreferred := range []func(address) bool{
-		func(a address) bool { return a.Addr() == former },
-		func(a address) bool { return a.Contains(former) },
+		func(a address) bool { return !h.IsAlone && a.Addr() == former },
+		func(a address) bool { return !h.IsAlone && a.Contains(former) },
 		func(a address) bool { return slices.Contains(routed, a.Addr()) },
 		func(a address) bool { return a.Addr() == defaultRoute },
-		func(address) bool { return true },
+		func(address) bool { return isGuided },
 	} {
 		if i := slices.IndexFunc(own, isPreferred); i >= 0 {
-			return own[i].Addr().String()
+			return Choice{Host: own[i].Addr().String()}
 		}
 	}
-	if h.Network != "" || len(h.Join) > 0 || former.IsGlobalUnicast() {
-		return ""
+	hasFormerNetwork := slices.ContainsFunc(own, func(a address) bool { return a.Contains(former) })
+	switch {
+	case isGuided, former.IsGlobalUnicast() && !hasFormerNetwork:
+		return Choice{}
+	case len(own) == 0:
+		return Choice{Host: Loopback, IsGuess: true}
 	}
-	return Loopback
+	return Choice{Host: own[0].Addr().String(), IsGuess: true}
 }
 
 func listAddresses() (all []address) {

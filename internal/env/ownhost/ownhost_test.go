@@ -47,8 +47,32 @@ func TestChoice(t *testing.T) {
 		"a machine without any":     {Hints{}, newMachine(), Loopback},
 		"a cluster on one machine":  {Hints{Join: []string{"127.0.0.1:7401"}}, newMachine(public), Loopback},
 	} {
-		if got := c.choose(c.machine); got != c.want {
+		if got := c.choose(c.machine).Host; got != c.want {
 			t.Errorf("%s: got %q, want %q", what, got, c.want)
+		}
+	}
+}
+
+func TestBridgeIsOnlyAGuess(t *testing.T) {
+	const lan, docker = "eth0 10.0.0.5/24", "docker0 172.17.0.1/16"
+	withoutRoutes := func(addresses ...string) machine {
+		m := newMachine(addresses...)
+		m.sourceFor = func(string) netip.Addr { return netip.Addr{} }
+		return m
+	}
+	for what, c := range map[string]struct {
+		Hints
+		machine machine
+		want    Choice
+	}{
+		"the network is away":       {Hints{Former: "10.0.0.5", IsAlone: true}, withoutRoutes(docker), Choice{}},
+		"it is late at first":       {Hints{IsAlone: true}, withoutRoutes(docker), Choice{"172.17.0.1", true}},
+		"it is back":                {Hints{Former: "172.17.0.1", IsAlone: true}, newMachine(docker, lan), Choice{Host: "10.0.0.5"}},
+		"it is back without routes": {Hints{Former: "172.17.0.1", IsAlone: true}, withoutRoutes(lan, docker), Choice{"10.0.0.5", true}},
+		"others know the bridge":    {Hints{Former: "172.17.0.1"}, newMachine(docker, lan), Choice{Host: "172.17.0.1"}},
+	} {
+		if got := c.choose(c.machine); got != c.want {
+			t.Errorf("%s: got %v, want %v", what, got, c.want)
 		}
 	}
 }
