@@ -103,7 +103,7 @@ func newLeaveCmd(con *console) *cobra.Command {
 			"used again. Without NODE it is the node at --addr, if that names one. To stop a node that\n" +
 			"shall come back, send it SIGTERM instead: it stays a voter.\n\n" +
 			"A node that is down needs --dead. That is refused if the node is running, or if too few voters\n" +
-			"would be left. If such a node is started again, it joins without a vote.",
+			"would be left. Its machine can join again with an empty data directory and a new join token.",
 		Example: "  baton leave n4\n  baton leave --addr 127.0.0.1:7431\n  baton leave --dead n3",
 		Args:    cobra.MaximumNArgs(1),
 		PreRunE: func(cmd *cobra.Command, args []string) error {

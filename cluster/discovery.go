@@ -168,8 +168,11 @@ func (c *Cluster) findClusterOnce(ctx context.Context) error {
 	if at := live.GetLeaderAddr(); at != "" && c.inConfiguration() &&
 		!slices.ContainsFunc(answers, func(a *wire.FindResp) bool { return a.GetAddr() == at }) {
 		call, cancel := context.WithTimeout(ctx, c.cfg.Timings.Call)
-		leader, _ := c.queryPeer(call, at) // the next round retries
+		leader, err := c.queryPeer(call, at) // the next round retries
 		cancel()
+		if isPermanentRefusal(err) {
+			return wire.Errorf(wire.Code_UNAVAILABLE, "the leader at %s refuses this node: %v", at, err)
+		}
 		removed = removed || leader.GetRemoved()
 	}
 	switch {
