@@ -3,8 +3,10 @@ package cli
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"log/slog"
 	"os"
 	"path/filepath"
@@ -34,10 +36,13 @@ func (s *startFlags) checkFounding(ctx context.Context, con *console) error {
 // obtainCertificate gives a node its certificate at its first start: from a new authority with
 // --init, and otherwise with a join token, if there is one.
 func obtainCertificate(ctx context.Context, con *console, s startFlags, log *slog.Logger) error {
-	if s.init {
-		return pki.InitShared(s.pki, s.name, s.certificateHost())
+	if !s.init {
+		return enrolNode(ctx, con, s, log)
 	}
-	return enrolNode(ctx, con, s, log)
+	if _, err := os.Stat(filepath.Join(s.pki, "ca.crt")); errors.Is(err, fs.ErrNotExist) && hasNodeData(s.data) {
+		return fmt.Errorf("%s has a cluster's data, but %s lacks its certificates: copy them there, or correct --pki", s.data, s.pki)
+	}
+	return pki.InitShared(s.pki, s.name, s.certificateHost())
 }
 
 // joinCommandJSON is the output of the first "start --init", if the cluster lacks nodes.

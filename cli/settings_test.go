@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"context"
 	"io"
 	"log/slog"
 	"net/http"
@@ -72,7 +71,7 @@ func TestFirstValues(t *testing.T) {
 			return server.Config{}, err
 		}
 		p := &program{console: console{Stderr: io.Discard, Env: machine{}.lookupEnv}}
-		return p.buildConfig(context.Background(), s, nil, slog.New(slog.DiscardHandler))
+		return p.buildConfig(s, nil, slog.New(slog.DiscardHandler))
 	}
 
 	c, err := configOf("--set lease=1s,disk-budget=1GiB --set backup-to=/a,b --set backup-retain=forever,user-rate=none")

@@ -250,6 +250,9 @@ func (s *startFlags) validate(own *handlers.Mux) (*handlers.Mux, slog.Level, err
 		(strings.Contains(s.advertiseNetwork, "/") || net.ParseIP(s.advertiseNetwork) != nil) {
 		errs = append(errs, errors.New("--advertise-network: want the name of an interface, or a network such as 10.0.0.0/8"))
 	}
+	if _, _, err := net.SplitHostPort(s.advertiseHost); err == nil {
+		errs = append(errs, errors.New("--advertise-host takes no port: use --advertise-user-addr and --advertise-mgmt-addr for those"))
+	}
 	if s.advertiseNetwork != "" && !s.choosesHost() {
 		errs = append(errs, errors.New("--advertise-network excludes a host in --mgmt-addr, --advertise-host and --advertise-mgmt-addr"))
 	}
@@ -388,7 +391,7 @@ func (p *program) runNode(
 		}
 		return classifyStartError(err)
 	}
-	config, err := p.buildConfig(ctx, s, mux, log)
+	config, err := p.buildConfig(s, mux, log)
 	if err != nil {
 		return err
 	}
@@ -428,9 +431,26 @@ func (p *program) reloadOnHangup(ctx context.Context, node *server.Node, hangups
 	}
 }
 
-// buildConfig converts the flags to a node's configuration, and applies the option Configure.
-func (p *program) buildConfig(ctx context.Context, s startFlags, mux *handlers.Mux, log *slog.Logger) (config server.Config, err error) {
-	config = server.Config{
+// buildConfig converts the flags, creates the audit log, and applies the option Configure.
+func (p *program) buildConfig(s startFlags, mux *handlers.Mux, log *slog.Logger) (server.Config, error) {
+	config, err := p.convertFlags(s, mux, log)
+	if err != nil {
+		return config, err
+	}
+	if config.Audit, err = newAuditLog(&p.console, s.auditLog, log); err != nil {
+		return config, err
+	}
+	if p.configure != nil {
+		if err := p.configure(&config); err != nil {
+			return config, localError{err}
+		}
+	}
+	return config, nil
+}
+
+// convertFlags returns a node's configuration. It writes no file.
+func (p *program) convertFlags(s startFlags, mux *handlers.Mux, log *slog.Logger) (server.Config, error) {
+	config := server.Config{
 		Name:           s.name,
 		Cell:           s.cell,
 		Data:           s.data,
@@ -472,21 +492,11 @@ func (p *program) buildConfig(ctx context.Context, s startFlags, mux *handlers.M
 	if s.init || s.expect == 0 && slices.Equal(s.join, []string{s.mgmtAddr}) { // the first node, also of a restored cluster
 		config.ExpectedNodes = defaultVoters
 	}
-	if config.Audit, err = newAuditLog(&p.console, s.auditLog, log); err != nil {
-		return config, err
-	}
-	if err := s.redis.configure(&p.console, &config); err != nil {
-		return config, err
-	}
 	if s.devNames {
 		config.Authorize = acceptName
 	}
-	if p.configure != nil {
-		if err := p.configure(&config); err != nil {
-			return config, localError{err}
-		}
-	}
-	return config, nil
+	err := s.redis.configure(&p.console, &config)
+	return config, err
 }
 
 // serveNode announces an open node and waits until it stops by itself. If ctx ends first, it shuts

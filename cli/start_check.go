@@ -10,8 +10,6 @@ import (
 	"strings"
 
 	"github.com/spf13/pflag"
-
-	"github.com/baton-cluster/baton/server"
 )
 
 // checkedValue is a line of "start --check".
@@ -23,11 +21,16 @@ type checkedValue struct {
 
 // checkStart validates the flags and the files of the web and Redis ports, and prints each flag as it was understood.
 func (p *program) checkStart(flags *pflag.FlagSet, s *startFlags) error {
-	if _, _, err := s.validate(p.mux); err != nil {
+	mux, _, err := s.validate(p.mux)
+	if err != nil {
 		return err
 	}
-	if err := s.redis.configure(&p.console, &server.Config{Log: slog.New(slog.DiscardHandler)}); err != nil {
+	config, err := p.convertFlags(*s, mux, slog.New(slog.DiscardHandler))
+	if err != nil {
 		return err
+	}
+	if err := config.Check(); err != nil && p.configure == nil { // the option Configure may correct it
+		return toUsageError(err, "baton start")
 	}
 	if s.webCert != "" {
 		if _, err := tls.LoadX509KeyPair(s.webCert, s.webKey); err != nil {

@@ -109,11 +109,12 @@ func TestSettingsMeanTheSameEverywhere(t *testing.T) {
 	_, key, err := backup.GenerateKey()
 	rig.Must(t, err)
 	size, duration := []string{"2GiB", "2 GiB", "2gib", "2Gi", "2048MiB"}, []string{"36h0m0s", "36h", "1d12h", "2160m"}
+	shorter := []string{"24h0m0s", "24h", "1d", "1440m"}
 	number, off, text := []string{"10", "010"}, []string{"off", "Off", "false", "no", "0"}, []string{"010"}
 	forms := map[string][]string{
 		"disk-budget": size, "redis-budget": size, "session-items": size, "identity-bytes": size, "address-bytes": size, "user-rate": size,
 		"lease": {"1s", "1000ms"}, "backup-interval": {"1m", "60s"}, "erase-within": duration, "replace-dead-after": duration,
-		"sleep-after": duration, "handler-timeout": duration, "backup-retain": duration,
+		"sleep-after": shorter, "handler-timeout": shorter, "backup-retain": duration,
 		"identity-sessions": number, "target-voters": number, "spread": off, "confirmed-reads": off,
 		"auth-issuer": text, "auth-user-claim": text, "backup-region": text, "backup-sse-key": text, "backup-sse": {"aws:kms"},
 		"auth": {"https://login.example.com/keys"}, "backup-endpoint": {"https://store:9000"}, "backup-to": {"/backups/my shop"},
@@ -252,6 +253,31 @@ func TestCheckReadsTheWebCertificate(t *testing.T) {
 	_, otherKey := rig.WriteCertificate(t, t.TempDir(), time.Now().Add(time.Hour))
 	m.expect(t, exitOK, "start --check --web-cert "+cert+" --web-key "+key, cert)
 	m.expect(t, exitUsage, "start --check --web-cert "+cert+" --web-key "+otherKey, "does not match")
+}
+
+func TestCheckRefusesWhatTheNodeWouldRefuse(t *testing.T) {
+	t.Parallel()
+	m := machine{"XDG_STATE_HOME": t.TempDir(), "BATON_INIT": "true"}
+	for flags, cause := range map[string]string{
+		"--advertise-host 127.0.0.1:7401":        "takes no port",
+		"--web --advertise-web-url node.example": "must be a URL",
+		"--redis 0.0.0.0:6379":                   "Redis.Password",
+		"--set lease=1ms":                        "Lease must be",
+		"--data $HOME/baton":                     "only a shell expands the $",
+	} {
+		m.expect(t, exitUsage, "start --check "+flags, cause)
+	}
+}
+
+func TestInitMakesNoAuthorityForExistingData(t *testing.T) {
+	t.Parallel()
+	data := t.TempDir()
+	rig.Must(t, datadir.WriteRecord(data, datadir.RecordData{ClusterID: strings.Repeat("01", 16)}))
+	s := startFlags{init: true, name: "n1", data: data, pki: filepath.Join(data, "pki")}
+	err := obtainCertificate(t.Context(), nil, s, nil)
+	if _, statErr := os.Stat(s.pki); statErr == nil || !strings.Contains(fmt.Sprint(err), "correct --pki") {
+		t.Errorf("%v; %v", err, statErr)
+	}
 }
 
 func TestNodeKeepsWhatItHasStartedWith(t *testing.T) {

@@ -246,6 +246,12 @@ type Disk interface {
 // nameBytesMax bounds a node's name, as pki and membership do.
 const nameBytesMax = 63
 
+// Check returns an error that lists the invalid fields of a node that is not embedded. It reads no file, and starts nothing.
+func (c Config) Check() error {
+	_, err := c.check()
+	return err
+}
+
 // check returns a copy of c with defaults filled in, or an error that lists all
 // invalid fields.
 func (c Config) check() (Config, error) {

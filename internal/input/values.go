@@ -4,6 +4,7 @@ package input
 
 import (
 	"errors"
+	"fmt"
 	"math"
 	"net"
 	"net/url"
@@ -118,13 +119,13 @@ func Origin(text string) (string, error) {
 	return scheme + "://" + host, nil
 }
 
-// Path refuses a leading ~, which no shell has expanded, unless a file of that very name exists.
+// Path refuses a leading ~ or $, which no shell has expanded, unless a file of that very name exists.
 func Path(text string) error {
-	if !strings.HasPrefix(text, "~") {
+	if !strings.HasPrefix(text, "~") && !strings.HasPrefix(text, "$") {
 		return nil
 	}
 	if _, err := os.Stat(text); err != nil {
-		return errors.New("only a shell expands the ~ at its start: write the whole path")
+		return fmt.Errorf("only a shell expands the %c at its start: write the whole path", text[0])
 	}
 	return nil
 }
