@@ -185,7 +185,7 @@ const PlainPortsRemedy = "give the port a certificate, or start the node with --
 
 func (n NodeStatus) settingsAdvice() (out []string) {
 	if names := strings.Join(n.PlainPorts, " and "); names != "" {
-		out = append(out, n.Name+" may not serve other machines without TLS ("+names+"): "+PlainPortsRemedy)
+		out = append(out, n.Name+" is not allowed to serve other machines without TLS ("+names+"): "+PlainPortsRemedy)
 	}
 	if names := strings.Join(n.DifferingSettings, ", "); names != "" {
 		out = append(out, n.Name+" follows the cluster, not its own --set, for "+names+": correct that flag, or use baton settings set")

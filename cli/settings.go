@@ -136,7 +136,11 @@ func newSettingsSetCmd(con *console) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			con.print(s, func(w io.Writer) { printChanges(w, before.list(), s.list()) })
+			former := before.list()
+			if s.Backup.AllowsPlaintext && isEncryptionUndecided(before.Backup) {
+				former = append(settingList{{name: "backup-encrypt-to", value: "not chosen"}}, former...)
+			}
+			con.print(s, func(w io.Writer) { printChanges(w, former, s.list()) })
 			if accessrules.NamesKeys(access["auth"]) && s.Access["auth-audience"] == "" {
 				fmt.Fprintln(con.Stderr, "note: tokens that have the claim aud are refused until auth-audience names it")
 			}

@@ -51,6 +51,11 @@ func printPolicyNotes(w io.Writer, p admin.BackupPolicy) {
 	}
 }
 
+// isEncryptionUndecided reports whether backups are written without a key, although no operator has asked for that.
+func isEncryptionUndecided(p admin.BackupPolicy) bool {
+	return p.Target != "" && len(p.EncryptTo) == 0 && !p.AllowsPlaintext
+}
+
 // addPolicyChange parses the value of one setting of the backup policy. Its errors quote no value, which might be a
 // password or a private key.
 func addPolicyChange(c *admin.BackupPolicyChange, name, value string) error {

@@ -78,7 +78,9 @@ func TestStricterDefaultsBeginWithFinalize(t *testing.T) {
 	c.awaitOutput("status", "no write is waiting")
 	wantProblems("upgrade finalize", "auth-audience", "backup-encrypt-to", "--allow-plaintext")
 
-	c.run("settings set auth-audience=shop backup-encrypt-to=none")
+	if out := c.run("settings set auth-audience=shop backup-encrypt-to=none"); !strings.Contains(out, "none, was not chosen") {
+		t.Errorf("the choice is not confirmed: %s", out)
+	}
 	wantProblems("upgrade finalize", "--allow-plaintext")
 	open.Args = append(open.Args, "--allow-plaintext")
 	restart(open)
