@@ -151,4 +151,16 @@ func TestSingleMachineReturnsFromItsBridge(t *testing.T) {
 	awaitHost("172.17.0.1")
 	shell(t, "ip -n m1 addr add "+m.ip+"/24 dev eth0")
 	awaitHost(m.ip)
+
+	// Once another node knows its address, the only voter waits for it.
+	token := m.run("baton token create --role join")
+	second := newMachine(t, 2)
+	second.start("BATON_JOIN_TOKEN=" + token + " baton start --join " + m.ip + ":7401")
+	awaitShell(t, "grep -q "+second.ip+" /var/lib/m1/baton/cluster.json")
+	m.node.kill()
+	m.loseAddress()
+	m.start(m.command)
+	awaitShell(t, "grep 'waiting for the network' "+m.node.log)
+	shell(t, "ip -n m1 addr add "+m.ip+"/24 dev eth0")
+	awaitShell(t, second.wrap("baton status --wait-healthy 1s --nodes 2"))
 }

@@ -23,8 +23,6 @@ type Hints struct {
 	Former string
 	// Join has addresses of other nodes.
 	Join []string
-	// IsAlone says that no other node knows this one, so nothing depends on its former address.
-	IsAlone bool
 }
 
 // Choice is the host that a machine should announce. Host is empty if the node must wait for its network.
@@ -60,7 +58,8 @@ func IsOwn(host string) bool {
 }
 
 // choose prefers the former address, and then its network. Next is the address from which the machine reaches the nodes in
-// Join, that of the default route, and any other. A node without Join does not guess while its former network is missing.
+// Join, and that of the default route. A node with Join then tries any other, because it serves only at an address that works.
+// A node without Join guesses only if it has known no other machine.
 func (h Hints) choose(m machine) Choice {
 	network, _ := netip.ParsePrefix(h.Network)
 	own := slices.DeleteFunc(m.addresses, func(a address) bool {
@@ -80,11 +79,10 @@ func (h Hints) choose(m machine) Choice {
 		return Choice{Host: routed[slices.IndexFunc(routed, netip.Addr.IsLoopback)].String()}
 	}
 	defaultRoute := m.sourceFor("192.0.2.1:9") // this address is reserved for documentation
-	// A node with Join serves only at an address that works.
 	isGuided := h.Network != "" || len(h.Join) > 0
 	for _, isPreferred := range []func(address) bool{
-		func(a address) bool { return !h.IsAlone && a.Addr() == former },
-		func(a address) bool { return !h.IsAlone && a.Contains(former) },
+		func(a address) bool { return a.Addr() == former },
+		func(a address) bool { return a.Contains(former) },
 		func(a address) bool { return slices.Contains(routed, a.Addr()) },
 		func(a address) bool { return a.Addr() == defaultRoute },
 		func(address) bool { return isGuided },
@@ -93,9 +91,8 @@ func (h Hints) choose(m machine) Choice {
 			return Choice{Host: own[i].Addr().String()}
 		}
 	}
-	hasFormerNetwork := slices.ContainsFunc(own, func(a address) bool { return a.Contains(former) })
 	switch {
-	case isGuided, former.IsGlobalUnicast() && !hasFormerNetwork:
+	case isGuided, former.IsGlobalUnicast():
 		return Choice{}
 	case len(own) == 0:
 		return Choice{Host: Loopback, IsGuess: true}

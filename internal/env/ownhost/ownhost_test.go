@@ -65,11 +65,10 @@ func TestBridgeIsOnlyAGuess(t *testing.T) {
 		machine machine
 		want    Choice
 	}{
-		"the network is away":       {Hints{Former: "10.0.0.5", IsAlone: true}, withoutRoutes(docker), Choice{}},
-		"it is late at first":       {Hints{IsAlone: true}, withoutRoutes(docker), Choice{"172.17.0.1", true}},
-		"it is back":                {Hints{Former: "172.17.0.1", IsAlone: true}, newMachine(docker, lan), Choice{Host: "10.0.0.5"}},
-		"it is back without routes": {Hints{Former: "172.17.0.1", IsAlone: true}, withoutRoutes(lan, docker), Choice{"10.0.0.5", true}},
-		"others know the bridge":    {Hints{Former: "172.17.0.1"}, newMachine(docker, lan), Choice{Host: "172.17.0.1"}},
+		"the network that others know is away": {Hints{Former: "10.0.0.5"}, withoutRoutes(docker), Choice{}},
+		"the network is late":                  {Hints{}, withoutRoutes(docker), Choice{"172.17.0.1", true}},
+		"it has come":                          {Hints{}, newMachine(docker, lan), Choice{Host: "10.0.0.5"}},
+		"it has come without a gateway":        {Hints{}, withoutRoutes(lan, docker), Choice{"10.0.0.5", true}},
 	} {
 		if got := c.choose(c.machine); got != c.want {
 			t.Errorf("%s: got %v, want %v", what, got, c.want)
