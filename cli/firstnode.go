@@ -39,10 +39,18 @@ func obtainCertificate(ctx context.Context, con *console, s startFlags, log *slo
 	if !s.init {
 		return enrolNode(ctx, con, s, log)
 	}
-	if _, err := os.Stat(filepath.Join(s.pki, "ca.crt")); errors.Is(err, fs.ErrNotExist) && hasNodeData(s.data) {
-		return fmt.Errorf("%s has a cluster's data, but %s lacks its certificates: copy them there, or correct --pki", s.data, s.pki)
+	if err := s.checkAuthority(); err != nil {
+		return err
 	}
 	return pki.InitShared(s.pki, s.name, s.certificateHost())
+}
+
+// checkAuthority fails if --init would make a new authority for existing data, whose keys only the former one can open.
+func (s *startFlags) checkAuthority() error {
+	if _, err := os.Stat(filepath.Join(s.pki, "ca.crt")); s.init && errors.Is(err, fs.ErrNotExist) && hasNodeData(s.data) {
+		return fmt.Errorf("%s has a cluster's data, but %s lacks its certificates: copy them there, or correct --pki", s.data, s.pki)
+	}
+	return nil
 }
 
 // joinCommandJSON is the output of the first "start --init", if the cluster lacks nodes.

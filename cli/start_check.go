@@ -32,6 +32,9 @@ func (p *program) checkStart(flags *pflag.FlagSet, s *startFlags) error {
 	if err := config.Check(); err != nil && p.configure == nil { // the option Configure may correct it
 		return toUsageError(err, "baton start")
 	}
+	if err := s.checkAuthority(); err != nil {
+		return localError{err}
+	}
 	if s.webCert != "" {
 		if _, err := tls.LoadX509KeyPair(s.webCert, s.webKey); err != nil {
 			return usageError{fmt.Errorf("--web-cert and --web-key: %w", err), "baton start"}

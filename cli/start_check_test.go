@@ -278,6 +278,7 @@ func TestInitMakesNoAuthorityForExistingData(t *testing.T) {
 	if _, statErr := os.Stat(s.pki); statErr == nil || !strings.Contains(fmt.Sprint(err), "correct --pki") {
 		t.Errorf("%v; %v", err, statErr)
 	}
+	machine{}.expect(t, exitFailed, "start --check --init --data "+data, "correct --pki")
 }
 
 func TestNodeKeepsWhatItHasStartedWith(t *testing.T) {
