@@ -79,7 +79,7 @@ func newLoginsResetCmd(con *console) *cobra.Command {
 		Short: "End all logins of a site, and let it import logins again",
 		Long: "A site that has served refuses imports, because they would bring ended logins back. This command says how\n" +
 			"many logins the site has. With --yes it ends them, and allows imports again. Stop the site's web servers first.\n" +
-			"If real users have logged out on Baton, move the site back instead: docs/guides/move-logins.md.",
+			"If Baton serves the site's real users, move it back instead: docs/guides/move-logins.md.",
 		Example: "  baton logins reset shop --former-is-current --yes",
 		Args:    cobra.ExactArgs(1),
 	}
@@ -87,7 +87,7 @@ func newLoginsResetCmd(con *console) *cobra.Command {
 	e.selection.All = true
 	e.resets = true
 	cmd.Flags().BoolVar(&e.isFormerCurrent, "former-is-current", false,
-		"the former store lacks no logout, because only tests have used Baton, or because it is empty")
+		"the former store serves the site's real users, or is empty, so it lacks no logout")
 	return cmd
 }
 
@@ -170,9 +170,9 @@ func (e *loginEnding) run(ctx context.Context) error {
 func (e *loginEnding) checkFormerStore(site admin.SiteCounts) error {
 	switch {
 	case e.resets && site.HasServed && !e.isFormerCurrent:
-		return usageError{fmt.Errorf("site %s has served, so an import from its former store would undo the logouts since then. "+
-			"Move the site back first: see docs/guides/move-logins.md. If only tests have used Baton, or the former store is empty, "+
-			"add --former-is-current", e.selection.Site), "baton logins reset"}
+		return usageError{fmt.Errorf("site %s has served. Which store serves your real users now? If the former one, add "+
+			"--former-is-current, and do not move back. If Baton, an import would undo their logouts, so move back first: "+
+			"see docs/guides/move-logins.md", e.selection.Site), "baton logins reset"}
 	case !e.resets && site.IsClosed:
 		err := fmt.Errorf("site %s is closed, and its former store is in charge: end the logins there", e.selection.Site)
 		return usageError{err, "baton logins end"}

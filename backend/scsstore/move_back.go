@@ -33,16 +33,18 @@ func (s Scope) check() error {
 	return nil
 }
 
-// list returns the entries of a former store that are in the scope.
-func (s Scope) list(ctx context.Context, former Source) (map[string][]byte, error) {
-	all, err := former.list(ctx)
-	if s.Owns != nil {
+// list returns the entries of a former store that are in the scope, and the number of those that Owns could not judge.
+func (s Scope) list(ctx context.Context, former Source) (all map[string][]byte, unreadable int, err error) {
+	if all, err = former.list(ctx); s.Owns != nil {
 		maps.DeleteFunc(all, func(token string, data []byte) bool {
 			_, values, err := former.Manager.Codec.Decode(data)
+			if err != nil {
+				unreadable++
+			}
 			return err != nil || !s.Owns(token, values)
 		})
 	}
-	return all, err
+	return all, unreadable, err
 }
 
 // MoveBackOptions configures [Store.MoveBack].
@@ -59,6 +61,9 @@ type MoveBackReport struct {
 	Imported      time.Time
 	// Kept and Deleted count the logins of the former store. Lost counts the users' logins that only Baton has.
 	Kept, Deleted, Lost int
+	// Unreadable counts the entries that Owns could not judge. They stay valid for a program that can decode them, so if they are
+	// your site's, register their types.
+	Unreadable int
 }
 
 // MoveBack brings a former store up to date, so that your site can go back to it without undoing a logout. Stop the site first.
@@ -76,7 +81,7 @@ func (s *Store) MoveBack(ctx context.Context, to Source, o MoveBackOptions) (Mov
 	}
 	if count.report.Kept == 0 {
 		return MoveBackReport{}, errors.New("scsstore: no login of the former store lives on in Baton: check the site, the cluster, " +
-			"and the store's address and prefix. If they are right, ClearFormer lets all users log in again")
+			"and the store's address and prefix. If they are right, ClearFormer and then `baton logins reset` let all users log in again")
 	}
 	if !o.Apply {
 		return count.report, nil
@@ -99,7 +104,7 @@ func ClearFormer(ctx context.Context, former Source, scope Scope) (int, error) {
 	if err := scope.check(); err != nil {
 		return 0, err
 	}
-	all, err := scope.list(ctx, former)
+	all, _, err := scope.list(ctx, former)
 	if err != nil {
 		return 0, err
 	}
@@ -124,10 +129,11 @@ type walk struct {
 }
 
 func (w *walk) run(ctx context.Context) error {
-	all, err := w.scope.list(ctx, w.former)
+	all, unreadable, err := w.scope.list(ctx, w.former)
 	if err != nil {
 		return err
 	}
+	w.report.Unreadable = unreadable
 	progress := w.former.progress()
 	for tokens := range slices.Chunk(slices.Collect(maps.Keys(all)), matchedAtOnce) {
 		hashes := make([][32]byte, len(tokens))

@@ -210,8 +210,9 @@ func testSCSSource(t *testing.T, client *backend.Client) {
 			t.Errorf("after %s, the former store has %q", after, slices.Sorted(maps.Keys(all)))
 		}
 	}
-	_, err = store.MoveBack(ctx, source, scsstore.MoveBackOptions{Apply: true, Owns: owns})
-	rig.Must(t, err)
+	if report, err := store.MoveBack(ctx, source, scsstore.MoveBackOptions{Apply: true, Owns: owns}); report.Unreadable != 1 {
+		t.Fatalf("%+v, %v", report, err)
+	}
 	expectStored("the way back", "ada", "admin", "broken")
 	if left, _ := stored.timeLeft(ctx, tokenOf("ada")); left > 2*time.Minute || left <= 0 {
 		t.Errorf("the former store keeps a login for %v that had a minute left", left)

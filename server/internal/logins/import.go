@@ -94,7 +94,8 @@ func explainImportError(site string, err error) error {
 		return wire.Errorf(
 			code,
 			"site %s has served a save, a logout or a revocation, so an import could undo a logout, or another import has begun since "+
-				"this one. To start over, move the site back, or see `baton logins reset --help`",
+				"this one. To start over while the former store serves your real users, run `baton logins reset`. Move back only if "+
+				"Baton serves them",
 			site,
 		)
 	case wire.Code_BUDGET_EXCEEDED:

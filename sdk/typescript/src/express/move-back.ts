@@ -70,7 +70,7 @@ export async function moveBack(
   if (counted.kept === 0)
     throw new Error(
       "no login of the former store lives on in Baton: check the site, the cluster, and the store's address and prefix. " +
-        'If they are right, clearFormer lets all users log in again',
+        'If they are right, clearFormer and then `baton logins reset` let all users log in again',
     )
   if (!apply) return counted
 

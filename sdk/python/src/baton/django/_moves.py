@@ -94,6 +94,8 @@ class MoveBackReport(NamedTuple):
     deleted: int
     #: The number of users' logins that only Baton has.
     lost: int
+    #: The number of sessions that `owns` could not judge. If they are your site's, they stay valid, so add their SECRET_KEY.
+    unreadable: int
 
 
 def move_back(
@@ -129,7 +131,7 @@ def move_back(
     if report is None or report.kept == 0:
         raise SourceError(
             f"no login of {engine} lives on in Baton: check the site, the cluster, CACHES and DATABASES."
-            " If they are right, clear_former lets all users log in again"
+            " If they are right, clear_former and then `baton logins reset` let all users log in again"
         )
     if not apply:
         return report
@@ -182,7 +184,7 @@ def _walk(
     With `deleted`, which has the keys that earlier walks have deleted, it deletes. With `on_skip`, it also updates.
     """
     options, serializer = load_options(), Serializer(SessionBase().serializer())
-    matches, count, kept, kept_users = None, 0, 0, 0
+    matches, count, kept, kept_users, unreadable = None, 0, 0, 0, 0
 
     def keep(key: str, session: FormerSession | None, login: MatchedLogin) -> bool:
         # A stored cookie never gets another user, because the former engine may have had a logout since the import.
@@ -206,6 +208,7 @@ def _walk(
             )
         sessions = source.read(keys)
         if owns:
+            unreadable += sum(not isinstance(session.data, dict) for session in sessions.values())
             keys = _select_own(keys, sessions, owns)
         matches, ended = options.logins.match(keys), []
         for key, login in zip(keys, matches.logins):
@@ -221,9 +224,8 @@ def _walk(
         progress(count)
     if matches is None:
         return None
-    return MoveBackReport(
-        matches.cluster, options.site, matches.imported, kept, count - kept, max(matches.users - kept_users, 0)
-    )
+    lost = max(matches.users - kept_users, 0)
+    return MoveBackReport(matches.cluster, options.site, matches.imported, kept, count - kept, lost, unreadable)
 
 
 def _find_user(session: FormerSession) -> str | None:
