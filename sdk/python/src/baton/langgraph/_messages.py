@@ -34,7 +34,8 @@ def default_show(item: BaseMessage | Event, node: str | None = None) -> dict[str
     """
     if isinstance(item, Event):
         return {"type": "custom", "data": item.data}
-    text = "The tool has failed." if isinstance(item, ToolMessage) and item.status == "error" else item.text
+    has_failed = isinstance(item, ToolMessage) and item.status == "error" and item.text != _NO_RESULT
+    text = "The tool has failed." if has_failed else item.text
     shown = {"id": item.id, "type": "ai" if isinstance(item, AIMessage) else item.type, "text": text[:_CHARACTERS_MAX]}
     return {**shown, "cut": True} if len(text) > _CHARACTERS_MAX else shown
 
