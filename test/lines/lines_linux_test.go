@@ -88,6 +88,7 @@ func TestEachClientOnEachLine(t *testing.T) {
 	cluster := testcluster.Start(t, testcluster.Options{Mux: newMux, Edit: func(i int, cfg *server.Config) {
 		cfg.UserAddr, cfg.Web, cfg.Profile = userAddr(i+1), &server.Web{}, "wan"
 		cfg.MgmtAddr, cfg.Join = mgmtAddrs[i], mgmtAddrs
+		cfg.AllowPlaintext = true
 	}})
 	cluster.Mgmt = mgmtAddrs
 	token, _, err := cluster.Admin().CreateAPIToken(t.Context(), admin.APITokenRequest{Name: "site"})
