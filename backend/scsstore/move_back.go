@@ -35,7 +35,8 @@ func (s Scope) check() error {
 
 // list returns the entries of a former store that are in the scope, and the number of those that Owns could not judge.
 func (s Scope) list(ctx context.Context, former Source) (all map[string][]byte, unreadable int, err error) {
-	if all, err = former.list(ctx); s.Owns != nil {
+	all, err = former.list(ctx)
+	if s.Owns != nil {
 		maps.DeleteFunc(all, func(token string, data []byte) bool {
 			_, values, err := former.Manager.Codec.Decode(data)
 			if err != nil {
