@@ -70,7 +70,7 @@ func formsOf(f *pflag.Flag) []string {
 // Each flag has the same value in each of its forms and places, or is refused in all.
 func TestFlagsMeanTheSameEverywhere(t *testing.T) {
 	t.Parallel()
-	base := machine{"XDG_STATE_HOME": t.TempDir(), "BATON_JOIN": "a:1"}
+	base := machine{"XDG_STATE_HOME": t.TempDir(), "BATON_JOIN": "a:1", "BATON_REDIS_PASSWORD": "tea"}
 	(&program{}).newStartCmd().Flags().VisitAll(func(f *pflag.Flag) {
 		if f.Hidden || f.Name == "set" || !isConfigurable("baton start", f) {
 			return

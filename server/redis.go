@@ -42,7 +42,8 @@ type Redis struct {
 func (r Redis) check(need func(ok bool, fault string)) {
 	need(r.Addr == "" || env.IsHostPort(r.Addr), "Redis.Addr must be host:port")
 	need(r.Addr == "" || r.Password != "" || r.Authenticate != nil || httphost.IsLoopback(r.Addr),
-		"Redis.Password or Redis.Authenticate is needed, as Redis.Addr is no loopback address: everyone who reaches it could read all keys")
+		"Redis.Password or Redis.Authenticate (--redis-password-file or --redis-users) is needed, as Redis.Addr is no loopback address: "+
+			"everyone who reaches it could read all keys")
 	need(r.Advertise == "" || env.IsHostPort(r.Advertise), "Redis.Advertise must be host:port")
 }
 
