@@ -170,9 +170,9 @@ func (e *loginEnding) run(ctx context.Context) error {
 func (e *loginEnding) checkFormerStore(site admin.SiteCounts) error {
 	switch {
 	case e.resets && site.HasServed && !e.isFormerCurrent:
-		return usageError{fmt.Errorf("site %s has served. Which store serves your real users now? If the former one, add "+
-			"--former-is-current, and do not move back. If Baton, an import would undo their logouts, so move back first: "+
-			"see docs/guides/move-logins.md", e.selection.Site), "baton logins reset"}
+		return usageError{fmt.Errorf("site %s has served. Has only its former store served your real users since the import? If so, "+
+			"add --former-is-current, and do not move back. Otherwise an import would undo their logouts: "+
+			"see docs/guides/move-logins.md#start-over", e.selection.Site), "baton logins reset"}
 	case !e.resets && site.IsClosed:
 		err := fmt.Errorf("site %s is closed, and its former store is in charge: end the logins there", e.selection.Site)
 		return usageError{err, "baton logins end"}

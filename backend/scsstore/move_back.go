@@ -3,6 +3,7 @@ package scsstore
 import (
 	"context"
 	"errors"
+	"fmt"
 	"log"
 	"maps"
 	"slices"
@@ -14,16 +15,25 @@ import (
 // matchedAtOnce is the number of logins in one call of Match.
 const matchedAtOnce = 256
 
-var errUnknownScope = errors.New("scsstore: does another site, or any other data, share the former store's prefix or table? " +
-	"If not, set Exclusive. Otherwise set Owns, or else that data would be overwritten or deleted")
+var (
+	errUnknownScope = errors.New("scsstore: does another site, or any other data, share the former store's prefix or table? " +
+		"If not, set Exclusive. Otherwise set Owns, or else that data would be overwritten or deleted")
+	errUnknownHistory = errors.New("scsstore: has only Baton served your real users since the import? If so, set BatonIsCurrent. " +
+		"Otherwise, as after a rehearsal, moving back would overwrite newer data: see docs/guides/move-logins.md#start-over")
+	errNoneLivesOn = errors.New("scsstore: no login of the former store lives on in Baton: check the site, the cluster, " +
+		"and the store's address and prefix. If they are right, see docs/guides/move-logins.md#start-over")
+)
 
-// Scope says which entries of a former store are your site's. To change that store, set one of the fields.
+// Scope says which entries of a former store are your site's. To change that store, set Exclusive or Owns.
 type Scope struct {
 	// Exclusive states that nothing else uses the store's prefix or table.
 	Exclusive bool
 	// Owns gets a token as the former store lists it, and its values. It reports whether the login is this site's. The other
-	// logins are left alone, and so are the entries that cannot be decoded.
+	// logins are left alone.
 	Owns func(token string, values map[string]any) bool
+	// SkipUnreadable states that your site cannot decode the entries either that this program cannot. With Owns, they are then left
+	// alone. Otherwise they are an error, because an ended login among them would be valid again.
+	SkipUnreadable bool
 }
 
 func (s Scope) check() error {
@@ -33,26 +43,42 @@ func (s Scope) check() error {
 	return nil
 }
 
-// list returns the entries of a former store that are in the scope, and the number of those that Owns could not judge.
-func (s Scope) list(ctx context.Context, former Source) (all map[string][]byte, unreadable int, err error) {
-	all, err = former.list(ctx)
-	if s.Owns != nil {
-		maps.DeleteFunc(all, func(token string, data []byte) bool {
-			_, values, err := former.Manager.Codec.Decode(data)
-			if err != nil {
-				unreadable++
-			}
-			return err != nil || !s.Owns(token, values)
-		})
+// list returns the entries of a former store that are in the scope.
+func (s Scope) list(ctx context.Context, former Source) (map[string][]byte, error) {
+	all, err := former.list(ctx)
+	if err != nil || s.Owns == nil {
+		return all, err
 	}
-	return all, unreadable, err
+	for token, data := range all {
+		_, values, err := former.Manager.Codec.Decode(data)
+		if err != nil && !s.SkipUnreadable {
+			return nil, fmt.Errorf("scsstore: cannot decode the entry %q of the former store: %w. Use your site's Codec, and register "+
+				"its types. If your site cannot decode that entry either, set SkipUnreadable", shorten(token)+"…", err)
+		}
+		if err != nil || !s.Owns(token, values) {
+			delete(all, token)
+		}
+	}
+	return all, nil
 }
 
 // MoveBackOptions configures [Store.MoveBack].
 type MoveBackOptions struct {
-	// Apply changes the former store, and needs a Scope. Without it, MoveBack only counts.
+	// Apply changes the former store, and needs BatonIsCurrent and a Scope. Without it, MoveBack only counts.
 	Apply bool
+	// BatonIsCurrent states that only Baton has served your real users since the import, which Baton cannot tell from a rehearsal.
+	BatonIsCurrent bool
 	Scope
+}
+
+func (o MoveBackOptions) check() error {
+	switch {
+	case !o.Apply:
+		return nil
+	case !o.BatonIsCurrent:
+		return errUnknownHistory
+	}
+	return o.Scope.check()
 }
 
 // MoveBackReport says what [Store.MoveBack] does.
@@ -62,9 +88,6 @@ type MoveBackReport struct {
 	Imported      time.Time
 	// Kept and Deleted count the logins of the former store. Lost counts the users' logins that only Baton has.
 	Kept, Deleted, Lost int
-	// Unreadable counts the entries that Owns could not judge. They stay valid for a program that can decode them, so if they are
-	// your site's, register their types.
-	Unreadable int
 }
 
 // MoveBack brings a former store up to date, so that your site can go back to it without undoing a logout. Stop the site first.
@@ -73,7 +96,7 @@ type MoveBackReport struct {
 //
 // It refuses a site that has not served since its import, and a former store of which no login lives on.
 func (s *Store) MoveBack(ctx context.Context, to Source, o MoveBackOptions) (MoveBackReport, error) {
-	if err := o.check(); err != nil && o.Apply {
+	if err := o.check(); err != nil {
 		return MoveBackReport{}, err
 	}
 	count := &walk{store: s, former: to, scope: o.Scope}
@@ -81,8 +104,7 @@ func (s *Store) MoveBack(ctx context.Context, to Source, o MoveBackOptions) (Mov
 		return MoveBackReport{}, err
 	}
 	if count.report.Kept == 0 {
-		return MoveBackReport{}, errors.New("scsstore: no login of the former store lives on in Baton: check the site, the cluster, " +
-			"and the store's address and prefix. If they are right, ClearFormer and then `baton logins reset` let all users log in again")
+		return MoveBackReport{}, errNoneLivesOn
 	}
 	if !o.Apply {
 		return count.report, nil
@@ -105,7 +127,7 @@ func ClearFormer(ctx context.Context, former Source, scope Scope) (int, error) {
 	if err := scope.check(); err != nil {
 		return 0, err
 	}
-	all, _, err := scope.list(ctx, former)
+	all, err := scope.list(ctx, former)
 	if err != nil {
 		return 0, err
 	}
@@ -130,11 +152,10 @@ type walk struct {
 }
 
 func (w *walk) run(ctx context.Context) error {
-	all, unreadable, err := w.scope.list(ctx, w.former)
+	all, err := w.scope.list(ctx, w.former)
 	if err != nil {
 		return err
 	}
-	w.report.Unreadable = unreadable
 	progress := w.former.progress()
 	for tokens := range slices.Chunk(slices.Collect(maps.Keys(all)), matchedAtOnce) {
 		hashes := make([][32]byte, len(tokens))

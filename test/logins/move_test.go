@@ -189,20 +189,6 @@ func testSCSSource(t *testing.T, client *backend.Client) {
 
 	rig.Must(t, store.EndAll(ctx, "bob"))
 	owns := func(_ string, values map[string]any) bool { return values["user"] != "admin" }
-	stored.isDeaf = true
-	if _, err := store.MoveBack(ctx, source, scsstore.MoveBackOptions{Apply: true, Owns: owns}); err == nil {
-		t.Error("the way back has succeeded, although the former store still has an ended login")
-	}
-	stored.isDeaf = false
-
-	// Another site shares the former store.
-	data, err := former.Codec.Encode(time.Now().Add(time.Hour), map[string]any{"user": "admin"})
-	rig.Must(t, cmp.Or(err, stored.Commit(tokenOf("admin"), data, time.Now().Add(time.Hour))))
-	_, moveErr := store.MoveBack(ctx, source, scsstore.MoveBackOptions{Apply: true})
-	_, clearErr := scsstore.ClearFormer(ctx, source, scsstore.Scope{})
-	if strings.Count(fmt.Sprint(moveErr, clearErr), "set Exclusive") != 2 {
-		t.Errorf("without a scope: %v; %v", moveErr, clearErr)
-	}
 	expectStored := func(after string, names ...string) {
 		t.Helper()
 		all, _ := stored.All()
@@ -210,14 +196,35 @@ func testSCSSource(t *testing.T, client *backend.Client) {
 			t.Errorf("after %s, the former store has %q", after, slices.Sorted(maps.Keys(all)))
 		}
 	}
-	if report, err := store.MoveBack(ctx, source, scsstore.MoveBackOptions{Apply: true, Owns: owns}); report.Unreadable != 1 {
-		t.Fatalf("%+v, %v", report, err)
+	for advice, scope := range map[string]scsstore.Scope{"set Exclusive": {}, "set SkipUnreadable": {Owns: owns}} {
+		_, moveErr := store.MoveBack(ctx, source, scsstore.MoveBackOptions{Apply: true, BatonIsCurrent: true, Scope: scope})
+		_, clearErr := scsstore.ClearFormer(ctx, source, scope)
+		if strings.Count(fmt.Sprint(moveErr, clearErr), advice) != 2 {
+			t.Errorf("want %q twice: %v; %v", advice, moveErr, clearErr)
+		}
 	}
+	options := scsstore.MoveBackOptions{Apply: true, Owns: owns, SkipUnreadable: true}
+	if _, err := store.MoveBack(ctx, source, options); !strings.Contains(fmt.Sprint(err), "set BatonIsCurrent") {
+		t.Errorf("after what may have been a rehearsal: %v", err)
+	}
+	expectStored("the refusals", "ada", "bob", "hoarder", "broken")
+
+	options.BatonIsCurrent, stored.isDeaf = true, true
+	if _, err := store.MoveBack(ctx, source, options); !strings.Contains(fmt.Sprint(err), "still has a login that was deleted") {
+		t.Errorf("with a former store that deletes nothing: %v", err)
+	}
+	stored.isDeaf = false
+
+	// Another site shares the former store.
+	data, err := former.Codec.Encode(time.Now().Add(time.Hour), map[string]any{"user": "admin"})
+	rig.Must(t, cmp.Or(err, stored.Commit(tokenOf("admin"), data, time.Now().Add(time.Hour))))
+	_, err = store.MoveBack(ctx, source, options)
+	rig.Must(t, err)
 	expectStored("the way back", "ada", "admin", "broken")
 	if left, _ := stored.timeLeft(ctx, tokenOf("ada")); left > 2*time.Minute || left <= 0 {
 		t.Errorf("the former store keeps a login for %v that had a minute left", left)
 	}
-	_, err = scsstore.ClearFormer(ctx, source, scsstore.Scope{Owns: owns})
+	_, err = scsstore.ClearFormer(ctx, source, options.Scope)
 	rig.Must(t, err)
 	expectStored("ClearFormer", "admin", "broken")
 }

@@ -230,7 +230,7 @@ func (s *scsSite) run(ctx context.Context, w http.ResponseWriter, p *page, step 
 		source := scsstore.Source{Manager: s.SessionManager, TimeLeft: s.Store.(*formerStore).timeLeft, Live: len(step) > 1}
 		p.Imported, err = s.store.Import(ctx, source)
 	case "moveback":
-		options := scsstore.MoveBackOptions{Apply: len(step) > 1, Exclusive: true}
+		options := scsstore.MoveBackOptions{Apply: len(step) > 1, BatonIsCurrent: true, Exclusive: true}
 		report, err := s.store.MoveBack(ctx, scsstore.Source{Manager: s.SessionManager}, options)
 		p.Moved = moved{report.Kept, report.Deleted, report.Lost}
 		return err

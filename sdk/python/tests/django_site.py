@@ -107,7 +107,7 @@ def serve(request):
                     imported = import_logins(former_engine, live=bool(live))
             case "moveback", *apply:
                 with override_settings(MIDDLEWARE=[]):
-                    report = move_back(former_engine, apply=bool(apply), exclusive=True)
+                    report = move_back(former_engine, apply=bool(apply), baton_is_current=True, exclusive=True)
                     moved = {"kept": report.kept, "deleted": report.deleted, "lost": report.lost}
             case ["clear"]:
                 clear_former(former_engine, exclusive=True)

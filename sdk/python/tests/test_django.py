@@ -260,7 +260,9 @@ def test_a_move_names_odd_logins_and_keeps_expiries(site, monkeypatch):
         with pytest.raises(SourceError, match="has served no save or logout.*is up to date: run `baton logins reset"):
             move_back(engine)
         end_logins("bob")
-        assert move_back(engine, apply=True, exclusive=True)[-4:] == (1, 3, 0, 0)
+        with pytest.raises(SourceError, match="as after a rehearsal"):
+            move_back(engine, apply=True, exclusive=True)
+        assert move_back(engine, apply=True, baton_is_current=True, exclusive=True)[-3:] == (1, 3, 0)
     assert list(written) == ["ada"] and 0 < written["ada"] < 120
 
 
@@ -277,13 +279,18 @@ def test_the_way_back_leaves_alone_a_site_that_shares_the_engine(site, monkeypat
         assert move_back(engine).kept == 2
         sessions["new".ljust(32, "0")] = FormerSession({"user": "admin"}, 3600)
         with pytest.raises(SourceError, match="does another site share"):
-            move_back(engine, apply=True)
+            move_back(engine, apply=True, baton_is_current=True)
         sessions["odd"] = FormerSession(ValueError(), 60)
-        assert move_back(engine, apply=True, owns=lambda _, data: data["user"] != "admin").unreadable == 1
+        scope = {"owns": lambda _, data: data["user"] != "admin"}
+        with pytest.raises(SourceError, match="pass skip_unreadable"):
+            move_back(engine, apply=True, baton_is_current=True, **scope)
+        with pytest.raises(SourceError, match="pass skip_unreadable"):
+            clear_former(engine, **scope)
+        move_back(engine, apply=True, baton_is_current=True, skip_unreadable=True, **scope)
         del sessions["odd"]
     assert written == ["ada"]
     assert [session.data["user"] for session in sessions.values()] == ["ada", "admin", "admin"]
     with pytest.raises(SourceError, match="does another site share"):
         clear_former(engine)
-    assert clear_former(engine, owns=lambda _, data: data["user"] != "admin") == 1
+    assert clear_former(engine, **scope) == 1
     assert [session.data["user"] for session in sessions.values()] == ["admin", "admin"]

@@ -62,7 +62,7 @@ const steps = {
   cart: (req, count) => (req.session.cart = { 17: Number(count), others: [1, '1', true, null] }),
   import: async (req, live) => (req.imported = await store.import(formerStore, { live: Boolean(live) })),
   moveback: async (req, apply) =>
-    (req.moved = await store.moveBack(formerStore, { apply: Boolean(apply), exclusive: true })),
+    (req.moved = await store.moveBack(formerStore, { apply: Boolean(apply), batonIsCurrent: true, exclusive: true })),
   clear: () => clearFormer(formerStore, { exclusive: true }),
   list: async (req, user) =>
     (req.logins = (await store.list(user, req)).map(l => ({ ...l, device: l.session.device }))),

@@ -195,8 +195,9 @@ test('the way back keeps the expiry, and notices a wrong store and an ignored de
   }
   await store.import(source)
   await assert.rejects(store.moveBack(source), /has served no save or logout.*is up to date: run `baton logins reset/)
-  const options = { apply: true, exclusive: true }
+  const options = { apply: true, batonIsCurrent: true, exclusive: true }
   await store.endAll('bob')
+  await assert.rejects(store.moveBack(source, { apply: true, exclusive: true }), /as after a rehearsal/)
   const wrong = { ...source, all: done => done(null, { [idOf('eve')]: newSession('eve') }) }
   await assert.rejects(store.moveBack(wrong, options), /no login of the former store lives on/)
   await assert.rejects(store.moveBack(source, options), /still has a login that was deleted/)
@@ -217,12 +218,12 @@ test('the way back leaves alone a site that shares the former store', async t =>
   await store.import(source)
   await store.endAll('bob')
   assert.equal((await store.moveBack(source)).kept, 2)
-  await assert.rejects(store.moveBack(source, { apply: true }), /does another site share/)
+  await assert.rejects(store.moveBack(source, { apply: true, batonIsCurrent: true }), /does another site share/)
   await assert.rejects(clearFormer(source), /does another site share/)
   const { cookie } = newSession('eve')
   const owns = id => !id.startsWith('admin:')
   sessions[idOf('admin:eve')] = sessions[idOf('admin:new')] = { cookie, user: 'eve', count: 42 }
-  await store.moveBack(source, { apply: true, owns })
+  await store.moveBack(source, { apply: true, batonIsCurrent: true, owns })
   assert.deepEqual(
     Object.values(sessions).map(({ user, count }) => [user, count]),
     [
@@ -249,8 +250,12 @@ test("the way back leaves alone the other data under the former store's prefix",
   }
   await store.import(source, { onSkip() {} })
   await store.endAll('bob')
-  assert.equal((await store.moveBack(source, { apply: true, exclusive: true })).deleted, 1)
-  assert.equal(await clearFormer(source, { exclusive: true }), 1)
+  const options = { apply: true, batonIsCurrent: true, exclusive: true }
+  await assert.rejects(store.moveBack(source, options), /"t…".*pass skipUnreadable/)
+  await assert.rejects(clearFormer(source, options), /pass skipUnreadable/)
+  options.skipUnreadable = true
+  assert.equal((await store.moveBack(source, options)).deleted, 1)
+  assert.equal(await clearFormer(source, options), 1)
   assert.deepEqual(Object.keys(texts), ['settings', 'token', 'visits'])
 })
 

@@ -11,20 +11,28 @@ import {
   type MoveOptions,
   printProgress,
   setSession,
+  shorten,
   type Source,
 } from './source.js'
 
-/** Says which sessions of a former store are your site's. To change that store, pass one of the two. */
+/** Says which sessions of a former store are your site's. To change that store, pass `exclusive` or `owns`. */
 export interface Scope {
   /** States that no other site uses the store's prefix or table. */
   exclusive?: boolean
   /** Returns whether a session is this site's. The others are left alone. */
   owns?(id: string, session: SessionData): boolean
+  /**
+   * States that your site cannot parse the entries either that this store cannot. They are then left alone. Otherwise they are an
+   * error, because an ended login among them would be valid again.
+   */
+  skipUnreadable?: boolean
 }
 
 export interface MoveBackOptions extends MoveOptions, Scope {
-  /** Changes the former store, and needs `exclusive` or `owns`. Without it, `moveBack` only counts. */
+  /** Changes the former store, and needs `batonIsCurrent`, and `exclusive` or `owns`. Without it, `moveBack` only counts. */
   apply?: boolean
+  /** States that only Baton has served your real users since the import, which Baton cannot tell from a rehearsal. */
+  batonIsCurrent?: boolean
 }
 
 export interface MoveBackReport {
@@ -44,8 +52,13 @@ export async function moveBack(
   source: Source,
   logins: Logins,
   options: LoginStoreOptions,
-  { apply, progress = printProgress(), ...scope }: MoveBackOptions,
+  { apply, batonIsCurrent, progress = printProgress(), ...scope }: MoveBackOptions,
 ): Promise<MoveBackReport> {
+  if (apply && batonIsCurrent !== true)
+    throw new TypeError(
+      'has only Baton served your real users since the import? If so, pass batonIsCurrent: true. Otherwise, as after a ' +
+        'rehearsal, moving back would overwrite newer data: see docs/guides/move-logins.md#start-over',
+    )
   if (apply) checkScope(scope)
   /** A stored cookie never gets another user, because the former store may have had a logout since the import. */
   const livesOn = ([, session]: Entry, login?: MatchedLogin) => login && login.user === findUser(options, session)
@@ -70,7 +83,7 @@ export async function moveBack(
   if (counted.kept === 0)
     throw new Error(
       "no login of the former store lives on in Baton: check the site, the cluster, and the store's address and prefix. " +
-        'If they are right, clearFormer and then `baton logins reset` let all users log in again',
+        'If they are right, see docs/guides/move-logins.md#start-over',
     )
   if (!apply) return counted
 
@@ -111,9 +124,14 @@ function checkScope({ exclusive, owns }: Scope): void {
 }
 
 /** Omits the other data under the store's prefix. express-session takes nothing without a cookie for a session. */
-async function* listOwn(source: Source, { owns }: Scope): AsyncIterable<Entry[]> {
-  for await (const group of listGroups(source))
-    yield group.filter(
-      ([id, session]) => !(session instanceof Error) && session?.cookie && (!owns || owns(id, session)),
+async function* listOwn(source: Source, { owns, skipUnreadable }: Scope): AsyncIterable<Entry[]> {
+  function isOwn([id, session]: Entry): boolean {
+    if (!(session instanceof Error)) return Boolean(session?.cookie && (!owns || owns(id, session)))
+    if (skipUnreadable === true) return false
+    throw new Error(
+      `cannot parse the entry ${shorten(id)} of the former store: ${session.message}. Use your site's serializer. ` +
+        'If your site cannot parse that entry either, pass skipUnreadable: true',
     )
+  }
+  for await (const group of listGroups(source)) yield group.filter(isOwn)
 }

@@ -47,11 +47,13 @@ export function printProgress(): (count: number) => void {
   }
 }
 
+export const shorten = (id: string): string =>
+  JSON.stringify(`${id.slice(0, Math.min(id.length >> 2, shownCharsMax))}…`)
+
 /** Names a login by the beginning of its id, and by its user, who may be unknown. */
 export function skipError(id: string, user: string, cause: unknown): Error {
-  const short = JSON.stringify(`${id.slice(0, Math.min(id.length >> 2, shownCharsMax))}…`)
   const ofUser = user && ` of the user ${JSON.stringify(user.slice(0, 80))}`
-  return new Error(`cannot copy the login ${short}${ofUser}: ${cause instanceof Error ? cause.message : cause}`, {
+  return new Error(`cannot copy the login ${shorten(id)}${ofUser}: ${cause instanceof Error ? cause.message : cause}`, {
     cause,
   })
 }

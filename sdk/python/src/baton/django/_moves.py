@@ -94,16 +94,16 @@ class MoveBackReport(NamedTuple):
     deleted: int
     #: The number of users' logins that only Baton has.
     lost: int
-    #: The number of sessions that `owns` could not judge. If they are your site's, they stay valid, so add their SECRET_KEY.
-    unreadable: int
 
 
 def move_back(
     engine: str,
     *,
     apply: bool = False,
+    baton_is_current: bool = False,
     exclusive: bool = False,
     owns: Owns | None = None,
+    skip_unreadable: bool = False,
     on_skip: OnSkip | None = None,
     progress: Progress | None = None,
 ) -> MoveBackReport:
@@ -114,67 +114,94 @@ def move_back(
 
     It raises SourceError for a site that has not served since its import, and for an engine of which no login lives on.
 
-    apply: changes the former engine, and needs `exclusive` or `owns`. Without it, move_back only counts.
+    apply: changes the former engine, and needs `baton_is_current`, and `exclusive` or `owns`. Without it, move_back only counts.
+    baton_is_current: states that only Baton has served your real users since the import, which Baton cannot tell from a rehearsal.
     exclusive: states that no other site uses the engine's table, or its cache and prefix.
-    owns: gets the key and the data of a session, and returns whether it is this site's. The others are left alone, and so are
-        those that cannot be read.
+    owns: gets the key and the data of a session, and returns whether it is this site's. The others are left alone.
+    skip_unreadable: states that your site cannot read the sessions either that this call cannot. With `owns`, they are then left
+        alone. Otherwise they are an error, because an ended login among them would be valid again.
     on_skip: gets a SourceError for each login that is deleted because it cannot be copied. By default, that is printed.
     progress: is as in import_logins.
     """
+    if apply and baton_is_current is not True:
+        raise SourceError(
+            "has only Baton served your real users since the import? If so, pass baton_is_current=True. Otherwise, as after a"
+            " rehearsal, moving back would overwrite newer data: see docs/guides/move-logins.md#start-over"
+        )
+    scope = _Scope(exclusive, owns, skip_unreadable)
     if apply:
-        _check_scope(exclusive, owns)
+        scope.check()
     source, progress = Source(engine), progress or _print_progress()
     try:
-        report = _walk(source, owns, progress)
+        report = _walk(source, scope, progress)
     except BatonError as error:
         raise SourceError(str(error)) from error
     if report is None or report.kept == 0:
         raise SourceError(
             f"no login of {engine} lives on in Baton: check the site, the cluster, CACHES and DATABASES."
-            " If they are right, clear_former and then `baton logins reset` let all users log in again"
+            " If they are right, see docs/guides/move-logins.md#start-over"
         )
     if not apply:
         return report
     deleted: set[str] = set()
-    report = _walk(source, owns, progress, deleted, on_skip or _print) or report
+    report = _walk(source, scope, progress, deleted, on_skip or _print) or report
     # This finds a cache that ignores errors, and the logouts at a web server that has not stopped in time.
-    _walk(source, owns, progress, deleted)
+    _walk(source, scope, progress, deleted)
     load_options().logins.leave()
     return report
 
 
-def clear_former(engine: str, *, exclusive: bool = False, owns: Owns | None = None) -> int:
+def clear_former(
+    engine: str, *, exclusive: bool = False, owns: Owns | None = None, skip_unreadable: bool = False
+) -> int:
     """Deletes your site's sessions from a former SESSION_ENGINE, and returns their number.
 
     Use it before your site goes back to that engine without move_back. It needs `exclusive` or `owns`, as that does, and spares
     the rest of a cache. It needs no cluster, so the logins in Baton stay: end them with `baton logins reset`.
     """
-    _check_scope(exclusive, owns)
+    scope = _Scope(exclusive, owns, skip_unreadable)
+    scope.check()
     source, count = Source(engine), 0
     for keys in source.list_keys():
         if owns:
-            keys = _select_own(keys, source.read(keys), owns)
+            keys = scope.select(keys, source.read(keys))
         source.delete(keys)
         count += len(keys)
     return count
 
 
-def _check_scope(exclusive: bool, owns: Owns | None) -> None:
-    if not (exclusive or owns):
-        raise SourceError(
-            "does another site share the former engine's table, or its cache and prefix? If not, pass exclusive=True."
-            " Otherwise pass owns, or else its sessions would be overwritten or deleted"
-        )
+class _Scope(NamedTuple):
+    """Says which sessions of a former engine are the site's."""
 
+    exclusive: bool
+    owns: Owns | None
+    skip_unreadable: bool
 
-def _select_own(keys: list[str], sessions: dict[str, FormerSession], owns: Owns) -> list[str]:
-    """Includes the sessions that have expired, which no site uses."""
-    return [k for k in keys if k not in sessions or (isinstance(d := sessions[k].data, dict) and owns(k, d))]
+    def check(self) -> None:
+        if not (self.exclusive or self.owns):
+            raise SourceError(
+                "does another site share the former engine's table, or its cache and prefix? If not, pass exclusive=True."
+                " Otherwise pass owns, or else its sessions would be overwritten or deleted"
+            )
+
+    def select(self, keys: list[str], sessions: dict[str, FormerSession]) -> list[str]:
+        """Includes the sessions that have expired, which no site uses."""
+        return [key for key in keys if key not in sessions or self._includes(key, sessions[key].data)]
+
+    def _includes(self, key: str, data: object) -> bool:
+        if self.owns is None:
+            return True
+        if isinstance(data, Exception) and not self.skip_unreadable:
+            raise SourceError(
+                f"cannot read the session {_shorten(key)!r} of the former engine: {data}. Use your site's former settings."
+                " If your site cannot read that session either, pass skip_unreadable=True"
+            ) from data
+        return isinstance(data, dict) and self.owns(key, data)
 
 
 def _walk(
     source: Source,
-    owns: Owns | None,
+    scope: _Scope,
     progress: Progress,
     deleted: set[str] | None = None,
     on_skip: OnSkip | None = None,
@@ -184,7 +211,7 @@ def _walk(
     With `deleted`, which has the keys that earlier walks have deleted, it deletes. With `on_skip`, it also updates.
     """
     options, serializer = load_options(), Serializer(SessionBase().serializer())
-    matches, count, kept, kept_users, unreadable = None, 0, 0, 0, 0
+    matches, count, kept, kept_users = None, 0, 0, 0
 
     def keep(key: str, session: FormerSession | None, login: MatchedLogin) -> bool:
         # A stored cookie never gets another user, because the former engine may have had a logout since the import.
@@ -207,9 +234,7 @@ def _walk(
                 "the former engine still has a session that was deleted: stop all web servers, and repeat the call"
             )
         sessions = source.read(keys)
-        if owns:
-            unreadable += sum(not isinstance(session.data, dict) for session in sessions.values())
-            keys = _select_own(keys, sessions, owns)
+        keys = scope.select(keys, sessions)
         matches, ended = options.logins.match(keys), []
         for key, login in zip(keys, matches.logins):
             if login and keep(key, sessions.get(key), login):
@@ -225,7 +250,7 @@ def _walk(
     if matches is None:
         return None
     lost = max(matches.users - kept_users, 0)
-    return MoveBackReport(matches.cluster, options.site, matches.imported, kept, count - kept, lost, unreadable)
+    return MoveBackReport(matches.cluster, options.site, matches.imported, kept, count - kept, lost)
 
 
 def _find_user(session: FormerSession) -> str | None:
@@ -236,10 +261,14 @@ def _find_user(session: FormerSession) -> str | None:
         return None
 
 
+def _shorten(key: str) -> str:
+    return key[: min(len(key) // 4, _SHOWN_CHARS_MAX)] + "…"
+
+
 def _skip_error(key: str, user: str, cause: Exception) -> SourceError:
     """Names a login by the beginning of its key, and by its user, who may be unknown."""
-    short, of_user = key[: min(len(key) // 4, _SHOWN_CHARS_MAX)] + "…", user and f" of the user {user[:80]!r}"
-    return SourceError(f"cannot copy the login {short!r}{of_user}: {cause}")
+    of_user = user and f" of the user {user[:80]!r}"
+    return SourceError(f"cannot copy the login {_shorten(key)!r}{of_user}: {cause}")
 
 
 def _print(message: Any) -> None:
