@@ -43,6 +43,9 @@ type Faults struct {
 	Wall time.Duration `json:"wall,omitempty"`
 	// Asleep: timers and their clock stand still, while the boot clock goes on.
 	Asleep bool `json:"asleep,omitempty"`
+	// Version, unless it is 0, makes a node ignore these faults if it has a later version. Requests that have waited for a paused
+	// process arrive in any order.
+	Version int `json:"version,omitempty"`
 }
 
 // Check reports what is out of range.

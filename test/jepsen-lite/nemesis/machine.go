@@ -17,6 +17,7 @@ import (
 func (r *Runner) setFaults(ctx context.Context, node int, fn func(*control.Faults)) error {
 	r.mu.Lock()
 	fn(&r.faults[node])
+	r.faults[node].Version++
 	f := r.faults[node]
 	r.mu.Unlock()
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), controlLimit)

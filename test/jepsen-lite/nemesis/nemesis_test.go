@@ -110,6 +110,7 @@ func (w *world) Wipe(n int) error {
 	return nil
 }
 func (w *world) SetFaults(_ context.Context, n int, f control.Faults) error {
+	f.Version = 0
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.faults[n] = f

@@ -163,6 +163,15 @@ func TestBootClockGoesOn(t *testing.T) {
 	}
 }
 
+func TestLateFaultsAreIgnored(t *testing.T) {
+	s := newSwitches()
+	s.set(control.Faults{Version: 2})
+	s.set(control.Faults{Version: 1, Asleep: true})
+	if s.get().Asleep {
+		t.Error("a late request has put the node to sleep again")
+	}
+}
+
 func TestControl(t *testing.T) {
 	s := newSwitches()
 	path := filepath.Join(t.TempDir(), "c")

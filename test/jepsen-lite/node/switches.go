@@ -36,6 +36,9 @@ func (s *switches) onChange(fn func(control.Faults)) { s.watch = append(s.watch,
 func (s *switches) set(f control.Faults) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	if f.Version != 0 && f.Version < s.now.Version {
+		return
+	}
 	s.now = f
 	close(s.changed)
 	s.changed = make(chan struct{})
