@@ -27,10 +27,10 @@ func (s *startFlags) choosesHost() bool {
 	return s.advertiseHost == "" && s.advertiseMgmt == "" && (host == "" || net.ParseIP(host).IsUnspecified())
 }
 
-// isAlone reports whether the node knows of no other node.
+// isAlone reports whether the node's record names no other node. Those of --join may have left.
 func (s *startFlags) isAlone() bool {
 	record, _, _ := datadir.ReadRecord(s.data) // the node reports a damaged record
-	return len(s.join) == 0 && len(record.Peers) == 0
+	return len(record.Peers) == 0
 }
 
 // chooseHost ignores the former address of a node that is alone, because no other node has shown that it works.

@@ -58,7 +58,7 @@ func IsOwn(host string) bool {
 }
 
 // choose prefers the former address, and then its network. Next is the address from which the machine reaches the nodes in
-// Join, and that of the default route. A node with Join then tries any other, because it serves only at an address that works.
+// Join, and that of the default route. A node with Join then guesses, because the others accept only an address that works.
 // A node without Join guesses only if it has known no other machine.
 func (h Hints) choose(m machine) Choice {
 	network, _ := netip.ParsePrefix(h.Network)
@@ -78,21 +78,26 @@ func (h Hints) choose(m machine) Choice {
 	if isLocalCluster {
 		return Choice{Host: routed[slices.IndexFunc(routed, netip.Addr.IsLoopback)].String()}
 	}
-	defaultRoute := m.sourceFor("192.0.2.1:9") // this address is reserved for documentation
-	isGuided := h.Network != "" || len(h.Join) > 0
+	distant := "192.0.2.1:9" // both addresses are reserved for documentation
+	if former.Is6() {
+		distant = "[2001:db8::1]:9"
+	}
+	defaultRoute := m.sourceFor(distant)
 	for _, isPreferred := range []func(address) bool{
 		func(a address) bool { return a.Addr() == former },
 		func(a address) bool { return a.Contains(former) },
 		func(a address) bool { return slices.Contains(routed, a.Addr()) },
 		func(a address) bool { return a.Addr() == defaultRoute },
-		func(address) bool { return isGuided },
+		func(address) bool { return h.Network != "" },
 	} {
 		if i := slices.IndexFunc(own, isPreferred); i >= 0 {
 			return Choice{Host: own[i].Addr().String()}
 		}
 	}
 	switch {
-	case isGuided, former.IsGlobalUnicast():
+	case len(h.Join) > 0 && len(own) > 0:
+		return Choice{Host: own[0].Addr().String(), IsGuess: true}
+	case h.Network != "", len(h.Join) > 0, former.IsGlobalUnicast():
 		return Choice{}
 	case len(own) == 0:
 		return Choice{Host: Loopback, IsGuess: true}

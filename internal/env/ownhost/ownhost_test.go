@@ -17,7 +17,7 @@ func newMachine(addresses ...string) machine {
 	m.sourceFor = func(addr string) (source netip.Addr) {
 		to, err := netip.ParseAddrPort(addr)
 		for i, a := range all {
-			if err == nil && (a.Contains(to.Addr()) || i > 0 && i == len(all)-1) {
+			if err == nil && (a.Contains(to.Addr()) || i > 0 && i == len(all)-1 && a.Addr().Is6() == to.Addr().Is6()) {
 				return a.Addr()
 			}
 		}
@@ -44,6 +44,7 @@ func TestChoice(t *testing.T) {
 		"a late network":            {Hints{Join: join}, newMachine("eth0 fe80::1/64"), ""},
 		"a name that is unknown":    {Hints{Join: []string{"n1:7401"}}, newMachine(), ""},
 		"a first node's late one":   {Hints{Former: "10.0.0.5"}, newMachine(), ""},
+		"a new prefix of IPv6":      {Hints{Former: "fd00:1::5"}, newMachine(docker, "eth0 fd00:2::5/64"), "fd00:2::5"},
 		"a machine without any":     {Hints{}, newMachine(), Loopback},
 		"a cluster on one machine":  {Hints{Join: []string{"127.0.0.1:7401"}}, newMachine(public), Loopback},
 	} {
@@ -67,6 +68,7 @@ func TestBridgeIsOnlyAGuess(t *testing.T) {
 	}{
 		"the network that others know is away": {Hints{Former: "10.0.0.5"}, withoutRoutes(docker), Choice{}},
 		"the network is late":                  {Hints{}, withoutRoutes(docker), Choice{"172.17.0.1", true}},
+		"it is late for a node that joined":    {Hints{Join: []string{"10.0.0.1:7401"}}, withoutRoutes(docker), Choice{"172.17.0.1", true}},
 		"it has come":                          {Hints{}, newMachine(docker, lan), Choice{Host: "10.0.0.5"}},
 		"it has come without a gateway":        {Hints{}, withoutRoutes(lan, docker), Choice{"10.0.0.5", true}},
 	} {
