@@ -31,8 +31,8 @@ type Scope struct {
 	// Owns gets a token as the former store lists it, and its values. It reports whether the login is this site's. The other
 	// logins are left alone.
 	Owns func(token string, values map[string]any) bool
-	// SkipUnreadable states that your site cannot decode the entries either that this program cannot. With Owns, they are then left
-	// alone. Otherwise they are an error, because an ended login among them would be valid again.
+	// SkipUnreadable states that your site cannot decode the entries either that this program cannot. They are then deleted, or with
+	// Owns left alone. Without it they are an error, because they may be your site's logins.
 	SkipUnreadable bool
 }
 
@@ -46,8 +46,8 @@ func (s Scope) check() error {
 // list returns the entries of a former store that are in the scope.
 func (s Scope) list(ctx context.Context, former Source) (map[string][]byte, error) {
 	all, err := former.list(ctx)
-	if err != nil || s.Owns == nil {
-		return all, err
+	if err != nil {
+		return nil, err
 	}
 	for token, data := range all {
 		_, values, err := former.Manager.Codec.Decode(data)
@@ -55,7 +55,7 @@ func (s Scope) list(ctx context.Context, former Source) (map[string][]byte, erro
 			return nil, fmt.Errorf("scsstore: cannot decode the entry %q of the former store: %w. Use your site's Codec, and register "+
 				"its types. If your site cannot decode that entry either, set SkipUnreadable", shorten(token)+"…", err)
 		}
-		if err != nil || !s.Owns(token, values) {
+		if s.Owns != nil && (err != nil || !s.Owns(token, values)) {
 			delete(all, token)
 		}
 	}
@@ -123,6 +123,7 @@ func (s *Store) MoveBack(ctx context.Context, to Source, o MoveBackOptions) (Mov
 
 // ClearFormer deletes your site's logins from a former store, and returns their number. Use it before your site goes back to that
 // store without [Store.MoveBack]. It needs no cluster, so the logins in Baton stay: end them with `baton logins reset`.
+// It fails if it finds no login.
 func ClearFormer(ctx context.Context, former Source, scope Scope) (int, error) {
 	if err := scope.check(); err != nil {
 		return 0, err
@@ -130,6 +131,10 @@ func ClearFormer(ctx context.Context, former Source, scope Scope) (int, error) {
 	all, err := scope.list(ctx, former)
 	if err != nil {
 		return 0, err
+	}
+	if len(all) == 0 {
+		return 0, errors.New("scsstore: the former store has no login of your site: check its address and prefix, Owns, and the " +
+			"registered types. If they are right, nothing is left to clear")
 	}
 	for token := range all {
 		if err := former.remove(ctx, token); err != nil {

@@ -203,6 +203,9 @@ func testSCSSource(t *testing.T, client *backend.Client) {
 			t.Errorf("want %q twice: %v; %v", advice, moveErr, clearErr)
 		}
 	}
+	if _, err := store.MoveBack(ctx, source, scsstore.MoveBackOptions{}); !strings.Contains(fmt.Sprint(err), "set SkipUnreadable") {
+		t.Errorf("a count without Owns: %v", err)
+	}
 	options := scsstore.MoveBackOptions{Apply: true, Owns: owns, SkipUnreadable: true}
 	if _, err := store.MoveBack(ctx, source, options); !strings.Contains(fmt.Sprint(err), "set BatonIsCurrent") {
 		t.Errorf("after what may have been a rehearsal: %v", err)
@@ -227,4 +230,7 @@ func testSCSSource(t *testing.T, client *backend.Client) {
 	_, err = scsstore.ClearFormer(ctx, source, options.Scope)
 	rig.Must(t, err)
 	expectStored("ClearFormer", "admin", "broken")
+	if _, err := scsstore.ClearFormer(ctx, source, options.Scope); !strings.Contains(fmt.Sprint(err), "has no login of your site") {
+		t.Errorf("ClearFormer of a store that has only the entries of others: %v", err)
+	}
 }

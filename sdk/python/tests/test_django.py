@@ -283,7 +283,7 @@ def test_the_way_back_leaves_alone_a_site_that_shares_the_engine(site, monkeypat
         sessions["odd"] = FormerSession(ValueError(), 60)
         scope = {"owns": lambda _, data: data["user"] != "admin"}
         with pytest.raises(SourceError, match="pass skip_unreadable"):
-            move_back(engine, apply=True, baton_is_current=True, **scope)
+            move_back(engine, apply=True, baton_is_current=True, exclusive=True)
         with pytest.raises(SourceError, match="pass skip_unreadable"):
             clear_former(engine, **scope)
         move_back(engine, apply=True, baton_is_current=True, skip_unreadable=True, **scope)
@@ -294,3 +294,6 @@ def test_the_way_back_leaves_alone_a_site_that_shares_the_engine(site, monkeypat
         clear_former(engine)
     assert clear_former(engine, **scope) == 1
     assert [session.data["user"] for session in sessions.values()] == ["admin", "admin"]
+    sessions["signed with the right key"] = FormerSession(ValueError(), 60)
+    with pytest.raises(SourceError, match="has no live session of your site: check SECRET_KEY"):
+        clear_former(engine, skip_unreadable=True, **scope)

@@ -256,6 +256,7 @@ test("the way back leaves alone the other data under the former store's prefix",
   options.skipUnreadable = true
   assert.equal((await store.moveBack(source, options)).deleted, 1)
   assert.equal(await clearFormer(source, options), 1)
+  await assert.rejects(clearFormer(source, options), /has no session of your site/)
   assert.deepEqual(Object.keys(texts), ['settings', 'token', 'visits'])
 })
 

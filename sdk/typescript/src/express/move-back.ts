@@ -22,8 +22,8 @@ export interface Scope {
   /** Returns whether a session is this site's. The others are left alone. */
   owns?(id: string, session: SessionData): boolean
   /**
-   * States that your site cannot parse the entries either that this store cannot. They are then left alone. Otherwise they are an
-   * error, because an ended login among them would be valid again.
+   * States that your site cannot parse the entries either that this store cannot. They are then left alone. Without it they are an
+   * error, because they may be your site's logins.
    */
   skipUnreadable?: boolean
 }
@@ -105,14 +105,19 @@ export async function moveBack(
 
 /**
  * Deletes your site's sessions from a former store, and returns their number. Use it before your site goes back to that store
- * without `moveBack`. It needs no cluster, so the logins in Baton stay: end them with `baton logins reset`.
+ * without `moveBack`. It needs no cluster, so the logins in Baton stay: end them with `baton logins reset`. It fails if it finds
+ * no session.
  */
 export async function clearFormer(source: Source, scope: Scope = {}): Promise<number> {
   checkScope(scope)
   let count = 0
   for await (const group of listOwn(source, scope))
     count += (await Promise.all(group.map(([id]) => destroySession(source, id)))).length
-  return count
+  if (count > 0) return count
+  throw new Error(
+    'the former store has no session of your site: check its address and prefix, owns, and the serializer. ' +
+      'If they are right, nothing is left to clear',
+  )
 }
 
 function checkScope({ exclusive, owns }: Scope): void {

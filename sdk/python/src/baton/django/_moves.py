@@ -118,8 +118,8 @@ def move_back(
     baton_is_current: states that only Baton has served your real users since the import, which Baton cannot tell from a rehearsal.
     exclusive: states that no other site uses the engine's table, or its cache and prefix.
     owns: gets the key and the data of a session, and returns whether it is this site's. The others are left alone.
-    skip_unreadable: states that your site cannot read the sessions either that this call cannot. With `owns`, they are then left
-        alone. Otherwise they are an error, because an ended login among them would be valid again.
+    skip_unreadable: states that your site cannot read the sessions either that this call cannot. They are then deleted, or with
+        `owns` left alone. Without it they are an error, because they may be your site's logins.
     on_skip: gets a SourceError for each login that is deleted because it cannot be copied. By default, that is printed.
     progress: is as in import_logins.
     """
@@ -138,7 +138,7 @@ def move_back(
         raise SourceError(str(error)) from error
     if report is None or report.kept == 0:
         raise SourceError(
-            f"no login of {engine} lives on in Baton: check the site, the cluster, CACHES and DATABASES."
+            f"no login of {engine} lives on in Baton: check the site, the cluster, SECRET_KEY, CACHES and DATABASES."
             " If they are right, see docs/guides/move-logins.md#start-over"
         )
     if not apply:
@@ -157,16 +157,23 @@ def clear_former(
     """Deletes your site's sessions from a former SESSION_ENGINE, and returns their number.
 
     Use it before your site goes back to that engine without move_back. It needs `exclusive` or `owns`, as that does, and spares
-    the rest of a cache. It needs no cluster, so the logins in Baton stay: end them with `baton logins reset`.
+    the rest of a cache. It needs no cluster, so the logins in Baton stay: end them with `baton logins reset`. It raises
+    SourceError if it finds no live session.
     """
     scope = _Scope(exclusive, owns, skip_unreadable)
     scope.check()
-    source, count = Source(engine), 0
+    source, count, found_live = Source(engine), 0, False
     for keys in source.list_keys():
-        if owns:
-            keys = scope.select(keys, source.read(keys))
+        sessions = source.read(keys)
+        keys = scope.select(keys, sessions)
+        found_live |= any(key in sessions for key in keys)
         source.delete(keys)
         count += len(keys)
+    if not found_live:
+        raise SourceError(
+            f"{engine} has no live session of your site: check SECRET_KEY, CACHES, DATABASES and owns."
+            " If they are right, nothing is left to clear"
+        )
     return count
 
 
@@ -189,14 +196,12 @@ class _Scope(NamedTuple):
         return [key for key in keys if key not in sessions or self._includes(key, sessions[key].data)]
 
     def _includes(self, key: str, data: object) -> bool:
-        if self.owns is None:
-            return True
         if isinstance(data, Exception) and not self.skip_unreadable:
             raise SourceError(
                 f"cannot read the session {_shorten(key)!r} of the former engine: {data}. Use your site's former settings."
                 " If your site cannot read that session either, pass skip_unreadable=True"
             ) from data
-        return isinstance(data, dict) and self.owns(key, data)
+        return self.owns is None or (isinstance(data, dict) and self.owns(key, data))
 
 
 def _walk(
