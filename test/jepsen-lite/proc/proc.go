@@ -65,12 +65,17 @@ type Spawner struct {
 // run on it: the main goroutine, which runs this, keeps it.
 func init() { runtime.LockOSThread() }
 
+// childNiceness lets this process run before its children, which inherit the value from the spawner's thread. It carries all
+// their packets, so with equal shares of two processors, nine nodes would stall their own links.
+const childNiceness = 5
+
 // NewSpawner starts the thread.
 func NewSpawner() *Spawner {
 	s := &Spawner{jobs: make(chan func()), done: make(chan struct{})}
 	go func() {
 		defer close(s.done)
-		runtime.LockOSThread() // never unlocked: the thread must end with its children gone
+		runtime.LockOSThread()                                          // never unlocked: the thread must end with its children gone
+		_ = syscall.Setpriority(syscall.PRIO_PROCESS, 0, childNiceness) // fails if the priority is lower already
 		for job := range s.jobs {
 			job()
 		}
