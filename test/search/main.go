@@ -2,8 +2,8 @@
 // repository's root.
 //
 // A seed that has begun runs to its end, so a search lasts a little longer than its budget. It exits with 1 if a seed has
-// failed, and prints the command that repeats that seed. With -complete it also does so if an entry has had no seed or no
-// fault.
+// failed, and prints the command that repeats that seed. With -complete, each entry gets a seed even after the budget, and
+// must inject a fault.
 package main
 
 import (
@@ -23,7 +23,7 @@ import (
 func main() {
 	minutes := flag.Float64("minutes", 20, "the budget, without the builds")
 	only := flag.String("only", "", "a regular expression that selects entries by their names")
-	complete := flag.Bool("complete", false, "fail if an entry has had no seed or no fault")
+	complete := flag.Bool("complete", false, "give each entry a seed, and fail if one has had no fault")
 	flag.Parse()
 	if err := run(time.Duration(*minutes*float64(time.Minute)), *only, *complete); err != nil {
 		fmt.Fprintln(os.Stderr, "search:", err)
@@ -46,6 +46,7 @@ func run(budget time.Duration, only string, mustBeComplete bool) error {
 		return err
 	}
 	s := newSearch(selected, runSeed, os.Stdout)
+	s.triesAll = mustBeComplete
 	s.run(ctx, budget, runtime.GOMAXPROCS(0))
 	s.printTable()
 	switch untried := s.untried(); {

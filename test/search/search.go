@@ -20,6 +20,8 @@ type runner func(ctx context.Context, name, command string) (output string, err 
 type search struct {
 	runSeed runner
 	out     io.Writer
+	// triesAll gives each entry its first seed even if the budget has ended, as it does too early on a slow machine.
+	triesAll bool
 
 	mu       sync.Mutex
 	tallies  []*tally
@@ -67,8 +69,11 @@ func (s *search) run(ctx context.Context, budget time.Duration, processors int) 
 
 // work runs one seed after the other, until the time end.
 func (s *search) work(ctx context.Context, among []*tally, end time.Time) {
-	for len(among) > 0 && ctx.Err() == nil && time.Now().Before(end) {
-		t := s.takeNext(among)
+	for len(among) > 0 && ctx.Err() == nil {
+		t := s.takeNext(among, end)
+		if t == nil {
+			return
+		}
 		seed := 1000 + rand.IntN(1e9) // some tests give small seeds shorter runs
 		began := time.Now()
 		output, err := s.runSeed(ctx, fmt.Sprint(t.name, "-", seed), t.commandFor(seed))
@@ -79,14 +84,18 @@ func (s *search) work(ctx context.Context, among []*tally, end time.Time) {
 }
 
 // takeNext returns the entry that is furthest behind its share of the time. So each entry gets a seed before any gets a
-// second.
-func (s *search) takeNext(among []*tally) *tally {
+// second. It returns nil if the work has ended.
+func (s *search) takeNext(among []*tally, end time.Time) *tally {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	share := func(t *tally) time.Duration { return t.spent / time.Duration(t.weight) }
 	next := slices.MinFunc(among, func(a, b *tally) int {
 		return cmp.Or(cmp.Compare(a.running, b.running), cmp.Compare(share(a), share(b)))
 	})
+	isOwedSeed := s.triesAll && next.seeds+next.running == 0
+	if !time.Now().Before(end) && !isOwedSeed {
+		return nil
+	}
 	next.running++
 	return next
 }

@@ -59,6 +59,11 @@ func TestFailedAndUntriedEntriesAreNamed(t *testing.T) {
 		if !regexp.MustCompile(`^fail \d+$`).MatchString(strings.Join(s.failures, "\n")) {
 			t.Errorf("the failures are %q", s.failures)
 		}
+		s.triesAll = true
+		s.run(t.Context(), 0, 2)
+		if good, late := s.tallies[0].seeds, s.tallies[3].seeds; good != 1 || late != 1 {
+			t.Errorf("after the budget, an entry with a seed has %d, and one without has %d", good, late)
+		}
 	})
 }
 
