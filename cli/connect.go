@@ -98,7 +98,7 @@ func (r *clusterFlags) dialAdmin(ctx context.Context) (*admin.Client, error) {
 
 // callAdmin calls fn with a new admin client and the timeout of --timeout.
 func (r *clusterFlags) callAdmin(ctx context.Context, fn func(context.Context, *admin.Client) error) error {
-	a, err := r.dialAdmin(ctx)
+	a, err := r.dialAdmin(context.WithoutCancel(ctx)) // a missing certificate says more than a deadline
 	if err != nil {
 		return err
 	}

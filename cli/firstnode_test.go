@@ -195,7 +195,7 @@ func TestVoterNames(t *testing.T) {
 // TestFirstStart: status waits for a node that has no certificates yet, and a log gets no join token.
 func TestFirstStart(t *testing.T) {
 	m := newMachine(t)
-	m.expect(t, exitFailed, "status --wait-healthy 1ms", "no node has started")
+	m.expect(t, exitFailed, "status --wait-healthy 1ns", "no node has started")
 	waited := make(chan result, 1)
 	go func() { waited <- runBaton(m, "", "status", "--wait-healthy", "60s", "--nodes", "1") }()
 	flags := []string{"--init", "--name", "n1", "--profile", "local"}
