@@ -86,10 +86,10 @@ func TestOlderCopyElectsNobodyWithoutTheThirdVoter(t *testing.T) {
 				if leader, _ := n.c.Leader(); leader != "" {
 					t.Fatalf("%s has the leader %s", n.name, leader)
 				}
-				why := n.c.NotReadyReason().Error()
-				if !strings.Contains(why, "files of "+copied.name+" were copied") || !strings.Contains(why, intact.addr) {
-					t.Errorf("%s does not name the copy and the missing voter: %s", n.name, why)
-				}
+				rig.Eventually(t, n.name+" names the copy and the missing voter", func() bool { // in a round in which the copy answers
+					why := n.c.NotReadyReason().Error()
+					return strings.Contains(why, "files of "+copied.name+" were copied") && strings.Contains(why, intact.addr)
+				})
 			}
 			intact.mustOpen(3, addrs...)
 			waitReady(t, nodes...)

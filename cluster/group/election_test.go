@@ -27,6 +27,7 @@ func TestElectionRankCountsEveryNeededVoter(t *testing.T) {
 			t.Parallel()
 			var ids []string
 			servers := newToyGroup(t, c.voters, c.voters, func(cfg *Config) {
+				steady(cfg)
 				ids = append(ids, cfg.ID)
 				cfg.Alive = func(id string) (alive, known bool) { return !slices.Contains(ids[:c.dead], id), true }
 			})
