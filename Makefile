@@ -132,7 +132,7 @@ test-long: ## the Go tests with new seeds, and with those that make check skips 
 	cd test/jepsen-lite && $(GOTEST) ./...
 
 # Under the race detector, the real nodes of one test of these packages need the whole of a small machine.
-CROWDED = ./server ./test/deploy
+CROWDED = ./server ./test/deploy ./test/logins
 # Programs that tests build need no cgo, and are in the build cache without it.
 RACETEST = $(GOTEST) -timeout 1h -short -race -exec 'env CGO_ENABLED=0'
 
