@@ -27,7 +27,7 @@ func (s *startFlags) choosesHost() bool {
 	return s.advertiseHost == "" && s.advertiseMgmt == "" && (host == "" || net.ParseIP(host).IsUnspecified())
 }
 
-// isAlone reports whether the node's record names no other node. Those of --join may have left.
+// isAlone reports whether the data directory lists no peer. It ignores --join, whose nodes may have left the cluster.
 func (s *startFlags) isAlone() bool {
 	record, _, _ := datadir.ReadRecord(s.data) // the node reports a damaged record
 	return len(record.Peers) == 0

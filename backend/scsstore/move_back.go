@@ -31,8 +31,8 @@ type Scope struct {
 	// Owns gets a token as the former store lists it, and its values. It reports whether the login is this site's. The other
 	// logins are left alone.
 	Owns func(token string, values map[string]any) bool
-	// SkipUnreadable states that your site cannot decode the entries either that this program cannot. They are then deleted, or with
-	// Owns left alone. Without it they are an error, because they may be your site's logins.
+	// SkipUnreadable accepts entries that cannot be decoded, which otherwise fail the call. Set it only if your site cannot decode
+	// them either. They are left alone if Owns is set, and deleted if it is not.
 	SkipUnreadable bool
 }
 

@@ -20,7 +20,7 @@ type runner func(ctx context.Context, name, command string) (output string, err 
 type search struct {
 	runSeed runner
 	out     io.Writer
-	// triesAll gives each entry its first seed even if the budget has ended, as it does too early on a slow machine.
+	// triesAll gives each entry its first seed even after the budget has ended. A slow machine would otherwise skip some.
 	triesAll bool
 
 	mu       sync.Mutex

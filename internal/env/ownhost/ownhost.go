@@ -58,7 +58,7 @@ func IsOwn(host string) bool {
 }
 
 // choose prefers the former address, and then its network. Next is the address from which the machine reaches the nodes in
-// Join, and that of the default route. A node with Join then guesses, because the others accept only an address that works.
+// Join, and that of the default route. If none applies, a node with Join guesses: its peers reject an unreachable address.
 // A node without Join guesses only if it has known no other machine.
 func (h Hints) choose(m machine) Choice {
 	network, _ := netip.ParsePrefix(h.Network)

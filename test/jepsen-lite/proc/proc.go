@@ -65,8 +65,8 @@ type Spawner struct {
 // run on it: the main goroutine, which runs this, keeps it.
 func init() { runtime.LockOSThread() }
 
-// childNiceness lets this process run before its children, which inherit the value from the spawner's thread. It carries all
-// their packets, so with equal shares of two processors, nine nodes would stall their own links.
+// childNiceness lowers the priority of the children, which inherit it from the spawner's thread. This process forwards all
+// packets between the nodes, so their links stall if it must wait for a processor.
 const childNiceness = 5
 
 // NewSpawner starts the thread.

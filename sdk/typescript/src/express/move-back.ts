@@ -22,8 +22,8 @@ export interface Scope {
   /** Returns whether a session is this site's. The others are left alone. */
   owns?(id: string, session: SessionData): boolean
   /**
-   * States that your site cannot parse the entries either that this store cannot. They are then left alone. Without it they are an
-   * error, because they may be your site's logins.
+   * Leaves alone the entries that cannot be parsed, which otherwise fail the call. Pass it only if your site cannot parse them
+   * either.
    */
   skipUnreadable?: boolean
 }

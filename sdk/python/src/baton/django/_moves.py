@@ -118,8 +118,8 @@ def move_back(
     baton_is_current: states that only Baton has served your real users since the import, which Baton cannot tell from a rehearsal.
     exclusive: states that no other site uses the engine's table, or its cache and prefix.
     owns: gets the key and the data of a session, and returns whether it is this site's. The others are left alone.
-    skip_unreadable: states that your site cannot read the sessions either that this call cannot. They are then deleted, or with
-        `owns` left alone. Without it they are an error, because they may be your site's logins.
+    skip_unreadable: accepts sessions that cannot be read, which otherwise fail the call. Pass it only if your site cannot read
+        them either. They are left alone if `owns` is given, and deleted if it is not.
     on_skip: gets a SourceError for each login that is deleted because it cannot be copied. By default, that is printed.
     progress: is as in import_logins.
     """
