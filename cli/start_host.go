@@ -33,10 +33,9 @@ func (s *startFlags) isAlone() bool {
 	return len(record.Peers) == 0
 }
 
-// chooseHost ignores the former address of a node that is alone, because no other node has shown that it works.
 func (s *startFlags) chooseHost() ownhost.Choice {
-	h := ownhost.Hints{Network: s.advertiseNetwork, Join: s.join}
-	if n, _ := readLocalNode(s.data); len(n.Addrs) > 0 && !s.isAlone() {
+	h := ownhost.Hints{Network: s.advertiseNetwork, Join: s.join, IsAlone: s.isAlone()}
+	if n, _ := readLocalNode(s.data); len(n.Addrs) > 0 {
 		h.Former, _, _ = net.SplitHostPort(n.Addrs[0])
 	}
 	return ownhost.Choose(h)

@@ -21,6 +21,8 @@ type Hints struct {
 	Network string
 	// Former is the host under which the node has last served.
 	Former string
+	// IsAlone says that the node has no peer, so that no other node has shown that Former works.
+	IsAlone bool
 	// Join has addresses of other nodes.
 	Join []string
 }
@@ -57,9 +59,9 @@ func IsOwn(host string) bool {
 	return slices.ContainsFunc(listAddresses(), func(a address) bool { return a.Addr().String() == host })
 }
 
-// choose prefers the former address, and then its network. Next is the address from which the machine reaches the nodes in
-// Join, and that of the default route. If none applies, a node with Join guesses: its peers reject an unreachable address.
-// A node without Join guesses only if it has known no other machine.
+// choose prefers the former address, and then its network, unless the node is alone. Next is the address from which the machine
+// reaches the nodes in Join, and that of the default route. If none applies, a node with Join guesses: its peers reject an
+// unreachable address. A node without Join guesses only if it has known no other machine.
 func (h Hints) choose(m machine) Choice {
 	network, _ := netip.ParsePrefix(h.Network)
 	own := slices.DeleteFunc(m.addresses, func(a address) bool {
@@ -77,6 +79,9 @@ func (h Hints) choose(m machine) Choice {
 		!slices.ContainsFunc(routed, netip.Addr.IsGlobalUnicast) && !former.IsGlobalUnicast()
 	if isLocalCluster {
 		return Choice{Host: routed[slices.IndexFunc(routed, netip.Addr.IsLoopback)].String()}
+	}
+	if h.IsAlone {
+		former = netip.Addr{}
 	}
 	distant := "192.0.2.1:9" // both addresses are reserved for documentation
 	if former.Is6() {

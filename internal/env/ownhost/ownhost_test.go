@@ -54,6 +54,19 @@ func TestChoice(t *testing.T) {
 	}
 }
 
+func TestSoleNodeTakesItsDefaultRoute(t *testing.T) {
+	for what, h := range map[string]Hints{
+		"it has served on a bridge": {Former: "172.17.0.1"},
+		// Debian resolves a machine's own name to 127.0.1.1.
+		"only its own name in Join resolves": {Former: "10.0.0.5", Join: []string{"127.0.1.1:7401", "n2:7401"}},
+	} {
+		h.IsAlone = true
+		if got := h.choose(newMachine("docker0 172.17.0.1/16", "eth0 10.0.0.5/24")); got != (Choice{Host: "10.0.0.5"}) {
+			t.Errorf("%s: got %v", what, got)
+		}
+	}
+}
+
 func TestBridgeIsOnlyAGuess(t *testing.T) {
 	const lan, docker = "eth0 10.0.0.5/24", "docker0 172.17.0.1/16"
 	withoutRoutes := func(addresses ...string) machine {
