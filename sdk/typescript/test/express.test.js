@@ -242,7 +242,7 @@ test("the way back leaves alone the other data under the former store's prefix",
   for (const name of ['ada', 'bob']) texts[idOf(name)] = JSON.stringify(newSession(name))
   const get = async id => JSON.parse(texts[id])
   const source = {
-    all: done => get('token').catch(done),
+    all: done => done(new TypeError("Cannot create property 'id' on number '17'")), // as in connect-redis
     ids: done => done(null, Object.keys(texts)),
     get: (id, done) => get(id).then(session => done(null, session), done),
     set: (id, session, done) => done(null, (texts[id] = JSON.stringify(session))),

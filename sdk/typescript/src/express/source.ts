@@ -67,7 +67,7 @@ export async function* listGroups(source: Source): AsyncIterable<Entry[]> {
   try {
     all = await listAll(source)
   } catch (error) {
-    if (!(error instanceof SyntaxError && source.ids && source.get)) throw error
+    if (!(source.ids && source.get)) throw error
     return yield* readOneByOne(source, await ask<string[]>(done => source.ids!(done)))
   }
   while (all.length > 0) yield all.splice(-requestsAtOnce)
@@ -85,7 +85,7 @@ async function listAll(source: Source): Promise<Entry[]> {
   })
 }
 
-/** Finds the sessions whose malformed JSON has failed `all`. */
+/** Finds the entries that have failed `all`, such as malformed JSON or a counter. A store that is down fails here too. */
 async function* readOneByOne(source: Source, ids: string[]): AsyncIterable<Entry[]> {
   const read = (id: string) =>
     getSession(source, id).catch(error =>
