@@ -62,8 +62,8 @@ func TestKilledImportEndsEqualToItsSource(t *testing.T) {
 		}
 	}
 	theirs.do(writes...)
-	for range 3 {
-		cmd, before := c.copyCommand("import redis://"+old), ours.do("DBSIZE")
+	for _, flag := range []string{"", " --keep", " --keep"} {
+		cmd, before := c.copyCommand("import redis://"+old+flag), ours.do("DBSIZE")
 		rig.Must(t, cmd.Start())
 		rig.Eventually(t, "more keys arrive", func() bool { return ours.do("DBSIZE") != before })
 		_ = cmd.Process.Kill()
@@ -81,7 +81,8 @@ func TestKilledImportEndsEqualToItsSource(t *testing.T) {
 			}
 		}
 	}
-	c.copy("import redis://" + old)
+	c.copy("import redis://"+old, "nothing was copied", "a copy was interrupted", "--keep")
+	c.copy("import redis://" + old + " --keep")
 	wantEqual()
 
 	ours.do("DEL s:1", "SET s:2 changed")
