@@ -81,12 +81,26 @@ var regressions = []Mutant{
 		Name:      "vote-under-address",
 		Invariant: "P2",
 		Fault:     "a node at the address of an election's winner gets that winner's votes again",
+		Package:   "cluster/internal/transport",
+		Test:      "TestVoteIsNotRepeatedForAnotherServerAtTheAddress",
+		Complaint: `a second candidate has got the vote`,
+		Edits: []Edit{
+			{"cluster/internal/transport/candidate.go", "if isName(req.Addr) {", "if true {"},
+			{"cluster/internal/transport/candidate.go", "&& !isName(value) {", "&& false {"},
+		},
+	},
+	{
+		// In a whole cluster, the pre-vote hides the fault above. A node skips it if an answer counts as another node's.
+		Name:      "vote-under-address-elects",
+		Invariant: "P2",
+		Fault:     "a node at the address of an election's winner skips the pre-vote, and gets that winner's votes again",
 		Package:   "test/sim",
 		Test:      "TestRestartsAtRotatedAddressesLoseNothing",
 		Complaint: `term \d+ has two leaders`,
 		Edits: []Edit{
 			{"cluster/internal/transport/candidate.go", "if isName(req.Addr) {", "if true {"},
 			{"cluster/internal/transport/candidate.go", "&& !isName(value) {", "&& false {"},
+			{"rpcnet/peer/method.go", `if node != "" && to.GetNode() != node {`, "if false {"},
 		},
 	},
 	{
