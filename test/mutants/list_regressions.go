@@ -90,7 +90,8 @@ var regressions = []Mutant{
 		},
 	},
 	{
-		// In a whole cluster, the pre-vote hides the fault above. A node skips it if an answer counts as another node's.
+		// In a whole cluster, Raft's pre-vote hides the fault of vote-under-address. The third edit lets a node take one
+		// node's answer for another's, and so start an early election, which has no pre-vote.
 		Name:      "vote-under-address-elects",
 		Invariant: "P2",
 		Fault:     "a node at the address of an election's winner skips the pre-vote, and gets that winner's votes again",

@@ -21,7 +21,7 @@ type Hints struct {
 	Network string
 	// Former is the host under which the node has last served.
 	Former string
-	// IsAlone says that the node has no peer, so that no other node has shown that Former works.
+	// IsAlone says that the node has no peer. Former is then not preferred, because other machines may be unable to reach it.
 	IsAlone bool
 	// Join has addresses of other nodes.
 	Join []string
