@@ -240,10 +240,13 @@ test("the way back leaves alone the other data under the former store's prefix",
   const { store } = await startSite(t)
   const texts = { settings: '{"theme":"dark"}', token: 'no JSON', visits: '17' }
   for (const name of ['ada', 'bob']) texts[idOf(name)] = JSON.stringify(newSession(name))
-  const get = async id => JSON.parse(texts[id])
+  const get = async id => {
+    if (id === 'a-set') throw new Error('WRONGTYPE Operation against a key holding the wrong kind of value')
+    return JSON.parse(texts[id])
+  }
   const source = {
     all: done => done(new TypeError("Cannot create property 'id' on number '17'")), // as in connect-redis
-    ids: done => done(null, Object.keys(texts)),
+    ids: done => done(null, [...Object.keys(texts), 'a-set']),
     get: (id, done) => get(id).then(session => done(null, session), done),
     set: (id, session, done) => done(null, (texts[id] = JSON.stringify(session))),
     destroy: (id, done) => done(null, delete texts[id]),

@@ -88,9 +88,11 @@ async function listAll(source: Source): Promise<Entry[]> {
 /** Finds the entries that have failed `all`, such as malformed JSON or a counter. A store that is down fails here too. */
 async function* readOneByOne(source: Source, ids: string[]): AsyncIterable<Entry[]> {
   const read = (id: string) =>
-    getSession(source, id).catch(error =>
-      error instanceof SyntaxError ? new Error('it is not valid JSON') : Promise.reject(error),
-    )
+    getSession(source, id).catch(error => {
+      if (error instanceof SyntaxError) return new Error('it is not valid JSON')
+      if (error?.message?.startsWith('WRONGTYPE')) return null // a set or a hash in Redis, which `all` leaves out too
+      throw error
+    })
   while (ids.length > 0) {
     const group = await Promise.all(ids.splice(-requestsAtOnce).map(async id => [id, await read(id)]))
     yield group.filter((entry): entry is Entry => Boolean(entry[1]))
