@@ -31,7 +31,7 @@ test-replies.needs = linux
 test-endurance.needs = linux node npm
 
 .PHONY: soak
-soak: ## before a release: the long tests, the mutants, and make search; 90 minutes
+soak: ## before a release: the long tests, the mutants, and make search; 100 minutes
 	@HANG_MINUTES=120 MUST_BE_COMPLETE=1 $(call run_parts,$(SOAK))
 
 .PHONY: extended
