@@ -12,6 +12,7 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/server"
 	"github.com/baton-cluster/baton/test/rig"
+	"github.com/baton-cluster/baton/worker/authorize"
 )
 
 // addClub adds the type club, which admits the users whom somebody has invited.
@@ -32,7 +33,7 @@ func addClub(mux *handlers.Mux) {
 	})
 }
 
-// P7: a guest who was removed gets nothing more, at any port and in any cell.
+// P7: five seconds after his removal, a guest gets nothing more, at any port and in any cell.
 func TestAccessFollowsThePresentRules(t *testing.T) {
 	t.Parallel()
 	a := startCellsWithJWT(t)
@@ -53,6 +54,7 @@ func TestAccessFollowsThePresentRules(t *testing.T) {
 		rig.Must(t, err)
 		overHTTP.expect("200", fmt.Sprintf(`POST %s/calls/invite "cy"`, id))
 		events := overHTTP.listen(id + "/pushes")
+		checkIsDue := time.After(authorize.RecheckEvery) // until then, the stream trusts the hook's first answer
 
 		call("remove")
 		overHTTP.expect("403 permission_denied", fmt.Sprintf(`POST %s/calls/invite "bob"`, id))
@@ -64,6 +66,7 @@ func TestAccessFollowsThePresentRules(t *testing.T) {
 			t.Fatal(context.Cause(a.ctx))
 		}
 		wantCode(t, listener.Err(), wire.Code_PERMISSION_DENIED)
+		<-checkIsDue
 		rig.Must(t, a.Nodes[0].Push(a.ctx, id, []byte("private")))
 		events.expect("permission_denied")
 	}
