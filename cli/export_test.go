@@ -52,13 +52,13 @@ func shopMux() *handlers.Mux {
 	return mux
 }
 
-func shopFlags(t *testing.T) []string { return append(localBackupFlags(t), "--set", "auth=anyone") }
+func shopFlags(t *testing.T) []string { return append(localBackupFlags(t, "none"), "--set", "auth=anyone") }
 
 // localBackupFlags returns the flags of a cell's only node, which writes its backup to ./backups.
-func localBackupFlags(t *testing.T) []string {
+func localBackupFlags(t *testing.T, encryptTo string) []string {
 	dir, err := filepath.Abs("backups")
 	rig.Must(t, err)
-	return []string{"--set=target-voters=1,backup-interval=1s,backup-encrypt-to=none,backup-to=" + dir}
+	return []string{"--set=target-voters=1,backup-interval=1s,backup-encrypt-to=" + encryptTo + ",backup-to=" + dir}
 }
 
 func startShop(t *testing.T, mux *handlers.Mux) shop {

@@ -157,7 +157,7 @@ func (r result) hasAll(parts []string) bool {
 func backUpThreeCells(t *testing.T) {
 	first := newMachine(t)
 	public := strings.TrimSpace(first.expect(t, exitOK, "snapshot keygen key").stdout)
-	flags := append(localBackupFlags(t), "--set=backup-encrypt-to="+strings.TrimSpace(public))
+	flags := localBackupFlags(t, public)
 	out, stop := first.start(t, append(flags, "--init", "--name", "first1")...)
 	defer stop()
 	addr := nextField(t, out, "mgmt_addr")
