@@ -52,7 +52,9 @@ func shopMux() *handlers.Mux {
 	return mux
 }
 
-func shopFlags(t *testing.T) []string { return append(localBackupFlags(t, "none"), "--set", "auth=anyone") }
+func shopFlags(t *testing.T) []string {
+	return append(localBackupFlags(t, "none"), "--set", "auth=anyone")
+}
 
 // localBackupFlags returns the flags of a cell's only node, which writes its backup to ./backups.
 func localBackupFlags(t *testing.T, encryptTo string) []string {
