@@ -75,6 +75,8 @@ GOTEST = $(GO) test $(FEWER_GCS) -vet=off -timeout 20m
 LONGEST = ./server ./cluster ./cli ./store
 # Tests with real nodes wait for much of their time, so it takes three packages to keep two processors busy.
 PACKAGES_AT_ONCE ?= 3
+# This package runs web servers in three languages. Beside other packages, its nodes get too little time to keep a leader.
+ALONE = ./test/logins
 
 # Packages whose tests start nodes. Of these, make test runs only QUICK_CLUSTER_TESTS.
 NODE_PACKAGES = ./server ./cluster ./cli ./test/application ./backend ./examples/agent ./test/logins ./gateway/httpapi ./test/alerts ./test/backup ./test/bench/scenario ./test/damage ./test/deploy ./test/disk ./test/erasure ./test/install ./test/matrix ./test/lines ./test/paths ./test/recorded ./test/sim ./test/traces ./test/tutorials ./test/upgrade
@@ -94,7 +96,8 @@ test: ## quick Go tests; 90 s after a small change, 4 minutes, or 7 with empty c
 .PHONY: test-all
 test-all: GOTEST += -p $(PACKAGES_AT_ONCE)
 test-all: test ## make test, and then the Go packages that start nodes
-	$(GOTEST) -short $(filter-out ./test/sim,$(filter $(NODE_PACKAGES),$(LONGEST)) $(NODE_PACKAGES))
+	$(GOTEST) -short $(filter-out ./test/sim $(ALONE),$(filter $(NODE_PACKAGES),$(LONGEST)) $(NODE_PACKAGES))
+	$(GOTEST) -short $(ALONE)
 	cd test/jepsen-lite && $(GOTEST) -short ./...
 
 .PHONY: race
@@ -128,7 +131,8 @@ TESTED_APART = ./cluster/lease ./test/sim ./test/explore% ./test/matrix ./test/d
 
 .PHONY: test-long
 test-long: ## the Go tests with new seeds, and with those that make check skips because they take long
-	$(GOTEST) -timeout 1h $(filter-out $(TESTED_APART),$(LONGEST) $(TESTED))
+	$(GOTEST) -timeout 1h $(filter-out $(TESTED_APART) $(ALONE),$(LONGEST) $(TESTED))
+	$(GOTEST) -timeout 1h $(ALONE)
 	cd test/jepsen-lite && $(GOTEST) ./...
 
 # Under the race detector, the real nodes of one test of these packages need the whole of a small machine.
