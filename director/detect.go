@@ -197,6 +197,9 @@ func (r *run) updateSuspicions(now time.Duration, workers []*wire.WorkerRow) {
 			sus.why = why
 			sus.gone = true
 		case why != "":
+			if sus.why == reasonMissedRenewals && why == reasonGossip { // either may come first
+				sus.why = why
+			}
 			sus.gone = gone || len(sus.waiters) > 0 // an operator's pending Fence call still counts as evidence of death
 		}
 	}
@@ -235,13 +238,13 @@ func (r *run) suspicionReason(now time.Duration, w *wire.WorkerRow) (why string,
 	late := r.trackRenewals(now, w, own)
 	if alive, known := r.cfg.Alive(id); known && !alive {
 		machineAnswers := r.cfg.Probe != nil && (late == nil || late.finding == probe.Responds)
-		return "dead by gossip", !machineAnswers // gossip takes a long pause for death
+		return reasonGossip, !machineAnswers // gossip takes a long pause for death
 	}
 	if late != nil && late.finding == probe.Silent {
 		return reasonSilent, true
 	}
 	if late != nil && late.isSuspicious(r.cfg.Awake.Now(), k.lease) {
-		return "missed renewals", false
+		return reasonMissedRenewals, false
 	}
 	return "", false
 }
@@ -372,8 +375,13 @@ func (r *run) probePort(sus *suspect, now time.Duration) {
 	})
 }
 
-// reasonProcessEnded is the text that operators see for a fence or an assignment with ProcessEnded.
-const reasonProcessEnded = "its process has ended"
+// The reasons that operators see for a suspicion or a fence.
+const (
+	reasonMissedRenewals = "missed renewals"
+	reasonGossip         = "dead by gossip"
+	// reasonProcessEnded is also that of an assignment with ProcessEnded.
+	reasonProcessEnded = "its process has ended"
+)
 
 // proposeFence proposes FenceWorker. Either a majority of the voters of config has agreed, or
 // the process is proven to have ended.

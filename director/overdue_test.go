@@ -102,6 +102,20 @@ func TestGossipDoesNotHurryWhileTheMachineResponds(t *testing.T) {
 	})
 }
 
+func TestReasonNamesGossipThatFollowsMissedRenewals(t *testing.T) {
+	withShortLease(t, probe.Responds, func(t *testing.T, w *world, d *Director, _ *machines) {
+		w.votersChange() // no fence
+		w.renews("n2", false)
+		for _, want := range []string{"missed renewals", "dead by gossip"} {
+			time.Sleep(time.Second)
+			if why := d.DetectionStatus().Suspects["n2"]; why != want {
+				t.Errorf("suspected for %q, want %q", why, want)
+			}
+			w.hear("n2", false)
+		}
+	})
+}
+
 func TestEndOfSilenceRestoresPatience(t *testing.T) {
 	withShortLease(t, probe.Silent, func(t *testing.T, w *world, d *Director, m *machines) {
 		w.votersChange() // no fence
