@@ -197,7 +197,7 @@ func (r *run) updateSuspicions(now time.Duration, workers []*wire.WorkerRow) {
 			sus.why = why
 			sus.gone = true
 		case why != "":
-			if sus.why == reasonMissedRenewals && why == reasonGossip { // either may come first
+			if sus.why == reasonMissedRenewals && why == reasonGossip { // name gossip, whichever of the two signals came first
 				sus.why = why
 			}
 			sus.gone = gone || len(sus.waiters) > 0 // an operator's pending Fence call still counts as evidence of death
@@ -379,7 +379,7 @@ func (r *run) probePort(sus *suspect, now time.Duration) {
 const (
 	reasonMissedRenewals = "missed renewals"
 	reasonGossip         = "dead by gossip"
-	// reasonProcessEnded is also that of an assignment with ProcessEnded.
+	// reasonProcessEnded also explains why a restarted worker loses its sessions.
 	reasonProcessEnded = "its process has ended"
 )
 
